@@ -1,8 +1,8 @@
-/** Makes schema/openapi.json and docs/api.md from the table in `src/api/routes.ts`. */
+/** Makes schema/openapi.json and docs/api.md from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
-import * as answers from '../src/api/answers/index.ts'
-import type { Caller, Route } from '../src/api/route.ts'
-import { ROUTES } from '../src/api/routes.ts'
+import * as answers from '../src/cluster/api/answers/index.ts'
+import type { Caller, Route } from '../src/cluster/api/route.ts'
+import { ROUTES } from '../src/cluster/api/routes.ts'
 
 type Schema = z.core.JSONSchema.JSONSchema
 
@@ -92,7 +92,7 @@ export function apiDocument(): string {
 
 const HEAD = `# The HTTP API
 
-<!-- Made from src/api/routes.ts and src/api/answers/. To renew: npx tsx scripts/renew.ts -->
+<!-- Made from src/cluster/api/routes.ts and src/cluster/api/answers/. To renew: npx tsx scripts/renew.ts -->
 
 Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../schema/openapi.json) describes it for programs.
 

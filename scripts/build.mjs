@@ -9,7 +9,7 @@ import { rolldown } from 'rolldown'
 
 const input = {
   main: 'src/cli/main.ts',
-  ledger: 'src/ledger/index.ts',
+  ledger: 'src/operator/ledger/index.ts',
   webapp: 'examples/webapp/main.ts',
   'scale-app': 'lab/harness/scale-app.ts',
   'transfer-app': 'lab/harness/transfer-app.ts',
@@ -92,14 +92,14 @@ const PAGE_BYTES_MAX = 40_000
 /** Writes the dashboard with its script and its style inside. @returns the modules in it */
 async function buildPage(path) {
   const page = await rolldown({
-    input: 'src/dashboard/index.tsx',
+    input: 'src/operator/dashboard/index.tsx',
     platform: 'browser',
     logLevel: 'warn',
   })
   const [{ code, moduleIds }] = (await page.generate({ format: 'esm', minify: true })).output
   await page.close()
   if (/<\/?script|<!--/i.test(code)) throw new Error('the script of the page would break its HTML')
-  const style = readFileSync('src/dashboard/page.css', 'utf8')
+  const style = readFileSync('src/operator/dashboard/page.css', 'utf8')
     .replace(/\/\*.*?\*\//gs, '')
     .replace(/\s+/g, ' ')
   const html = brotliCompressSync(`<!doctype html>

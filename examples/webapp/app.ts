@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import express, { type Express, type NextFunction, type Request, type Response } from 'express'
 import session from 'express-session'
-import { openLedger } from '../../src/ledger/index.ts' // as a user: from 'muster/ledger'
+import { openLedger } from '../../src/operator/ledger/index.ts' // as a user: from 'muster/ledger'
 import { BoundedSessionStore } from './bounded-session-store.ts'
 
 declare module 'express-session' {

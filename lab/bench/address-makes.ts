@@ -1,7 +1,7 @@
 /** Balancers that share an address: by Muster, or by keepalived and HAProxy with static files. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { AddressTier } from '../harness/address-tier.ts'
 import { get } from '../harness/get.ts'
 import type { Machine } from '../harness/machine-tier.ts'

@@ -1,7 +1,7 @@
 /** A server host whose cables are cut: until HAProxy sends it no more requests, and until the cluster marks it failed. */
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { Scope } from '../../src/base/index.ts'
+import { Scope } from '../../src/base/tools/index.ts'
 import { Hosts } from '../harness/hosts.ts'
 import type { TierHosts } from '../harness/namespaces.ts'
 import type { Bench } from './bench.ts'

@@ -1,6 +1,6 @@
 /** A process that is a load on URL for some seconds, for `prover.ts`: `tsx lab/bench/proved.ts URL RATE`. Its figures are a line of JSON. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { systemClock, systemRandom } from '../../src/base/index.ts'
+import { systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { KINDS, lagWarning, startLoad } from '../load/index.ts'
 import { processorMs } from './processor.ts'
 

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
-import { Scope } from '../../src/base/index.ts'
+import { Scope } from '../../src/base/tools/index.ts'
 import { condaProgram } from '../harness/conda.ts'
 import { Consul } from '../harness/consul.ts'
 import { Nomad } from '../harness/nomad.ts'

@@ -1,5 +1,5 @@
 /** A large ring of agents that a benchmark asks by RPC, over connections that stay open. */
-import { connectRpc, type RpcClient } from '../../src/serf/index.ts'
+import { connectRpc, type RpcClient } from '../../src/gossip/serf/index.ts'
 import type { AgentKind } from '../harness/members.ts'
 import { bareLoopback } from '../harness/namespaces.ts'
 import type { TestProcess } from '../harness/test-process.ts'

@@ -1,5 +1,5 @@
 /** Docker Swarm with its default settings, on three machines: a manager and two workers. */
-import { Scope } from '../../src/base/index.ts'
+import { Scope } from '../../src/base/tools/index.ts'
 import { EMPTY_IMAGE, HostEngines } from '../harness/host-engines.ts'
 import { Machines } from '../harness/machines.ts'
 import { WORKERS_APP } from '../harness/programs.ts'

@@ -1,4 +1,4 @@
-import { type Clock, messageOf, type ProcessIdentity, sleep } from '../../src/base/index.ts'
+import { type Clock, messageOf, type ProcessIdentity, sleep } from '../../src/base/tools/index.ts'
 import type { Load } from '../load/index.ts'
 import type { ActResult } from './act-table.ts'
 import { withDeadline } from '../harness/deadline.ts'

@@ -2,7 +2,7 @@
  * `muster demo`: a balancer and its servers under load on one machine. It tells a story, or follows
  * the user's keys, or is a test.
  */
-import { systemClock } from '../../src/base/index.ts'
+import { systemClock } from '../../src/base/tools/index.ts'
 import { type CommandSpec, option } from '../../src/cli/options/command-spec.ts'
 import { GUARD_FLAG, runGuard } from '../harness/leftovers.ts'
 import { demoOptions, type TypedOptions } from './options.ts'

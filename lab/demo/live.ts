@@ -1,4 +1,4 @@
-import { type Clock, messageOf, sleep } from '../../src/base/index.ts'
+import { type Clock, messageOf, sleep } from '../../src/base/tools/index.ts'
 import type { Load, LoadStats } from '../load/index.ts'
 import { withDeadline } from '../harness/deadline.ts'
 import type { DemoTier } from '../harness/demo-tier.ts'

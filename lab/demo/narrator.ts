@@ -1,4 +1,4 @@
-import { apiRequest, columnsOf, type HistoryRecord } from '../../src/api/index.ts'
+import { apiRequest, columnsOf, type HistoryRecord } from '../../src/cluster/api/index.ts'
 import type { TierAgent } from '../harness/tier.ts'
 
 /** Prints lines with the time since the story began: the demo's own, and those of the agents' histories. */

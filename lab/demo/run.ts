@@ -1,5 +1,5 @@
 import { constants, setPriority } from 'node:os'
-import { Scope, systemClock, systemRandom } from '../../src/base/index.ts'
+import { Scope, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { type Load, startLoad } from '../load/index.ts'
 import { actDocument, actTable, objections } from './act-table.ts'
 import { performActs } from './check.ts'

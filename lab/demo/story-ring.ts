@@ -1,6 +1,6 @@
 /** The agents of the story: a balancer, and three hosts that share the replicas of `web`. */
-import { apiRequest, type ScaleReport } from '../../src/api/index.ts'
-import type { Random } from '../../src/base/index.ts'
+import { apiRequest, type ScaleReport } from '../../src/cluster/api/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import { linkOf } from '../../src/cli/commands/dashboard.ts'
 import { userName } from '../../src/cli/options/user-name.ts'
 import type { DemoTier } from '../harness/demo-tier.ts'

@@ -2,7 +2,7 @@
  * The story of `muster demo`: the traffic rises, a host is killed, the traffic falls. The demo says
  * only what it does and what it measures. All other lines are the agents' own sentences.
  */
-import { placesOf } from '../../src/api/index.ts'
+import { placesOf } from '../../src/cluster/api/index.ts'
 import {
   type Clock,
   formatCount,
@@ -10,7 +10,7 @@ import {
   type Random,
   type Scope,
   sleep,
-} from '../../src/base/index.ts'
+} from '../../src/base/tools/index.ts'
 import { EXIT } from '../../src/cli/output/exit.ts'
 import { print, printMessage } from '../../src/cli/output/output.ts'
 import { withDeadline } from '../harness/deadline.ts'

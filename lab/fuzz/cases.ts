@@ -1,6 +1,6 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { type Random, seededRandom } from '../../src/base/index.ts'
+import { type Random, seededRandom } from '../../src/base/tools/index.ts'
 import { mutated } from './mutate.ts'
 import type { Target } from './target.ts'
 

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { afterAll, expect, test } from 'vitest'
-import { seededRandom } from '../../src/base/index.ts'
+import { seededRandom } from '../../src/base/tools/index.ts'
 import { CrewMember } from './crew.ts'
 import { fuzz } from './fuzz.ts'
 import type { Target } from './target.ts'

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import type { Sample } from './target.ts'
 
 /** Random numbers and samples for a mutation to draw from. */

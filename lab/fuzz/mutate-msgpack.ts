@@ -1,5 +1,5 @@
-import type { Random } from '../../src/base/index.ts'
-import { encodeMsgpack, Float64, type MsgpackValue } from '../../src/codec/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
+import { encodeMsgpack, Float64, type MsgpackValue } from '../../src/base/codec/index.ts'
 import type { Source } from './mutate-bytes.ts'
 
 /** One value inside a buffer, wherever it stands. */

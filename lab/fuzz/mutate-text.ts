@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import { chosen, cut, double, insert, type Source, splice } from './mutate-bytes.ts'
 
 /** Changes a text: its lines, its words, its brackets, its numbers, and now and then its very bytes. */

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import { BYTE_MUTATIONS, chosen, type Mutation } from './mutate-bytes.ts'
 import { spliceValues } from './mutate-msgpack.ts'
 import { mutateText } from './mutate-text.ts'

@@ -1,6 +1,6 @@
 /** The thread that runs cases. It says which one it is at through shared memory, so that a watcher knows even while it hangs. */
 import { parentPort, workerData } from 'node:worker_threads'
-import { assert } from '../../src/base/index.ts'
+import { assert } from '../../src/base/tools/index.ts'
 import { CASE, type Job, OVER, READY, runCases } from './cases.ts'
 import { targets } from './targets.ts'
 

@@ -1,4 +1,4 @@
-import type { Clock } from '../../src/base/index.ts'
+import type { Clock } from '../../src/base/tools/index.ts'
 
 /**
  * Runs `work` with a signal that is aborted with `signal` or after `limitMs`. `AbortSignal.any`

@@ -11,8 +11,13 @@ import {
 } from 'node:fs'
 import { getPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { apiRequest, NotFoundError } from '../../src/api/index.ts'
-import { type Clock, identify, type ProcessIdentity, signalProcess } from '../../src/base/index.ts'
+import { apiRequest, NotFoundError } from '../../src/cluster/api/index.ts'
+import {
+  type Clock,
+  identify,
+  type ProcessIdentity,
+  signalProcess,
+} from '../../src/base/tools/index.ts'
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from './demo-templates.ts'
 import { MARK, processesWith, sweep } from './leftovers.ts'

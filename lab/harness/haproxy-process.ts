@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, readlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { type ProcessIdentity, processIds } from '../../src/base/index.ts'
+import { type ProcessIdentity, processIds } from '../../src/base/tools/index.ts'
 
 /**
  * HAProxy's workers. Old workers, which finish their connections after a reload, are included.

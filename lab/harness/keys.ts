@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
-import { apiRequest, type Role } from '../../src/api/index.ts'
+import { apiRequest, type Role } from '../../src/cluster/api/index.ts'
 import type { SiteAnswer } from './get.ts'
 import type { TierAgent } from './tier.ts'
 

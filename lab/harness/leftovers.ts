@@ -6,7 +6,7 @@ import {
   type ProcessIdentity,
   signalProcess,
   sleep,
-} from '../../src/base/index.ts'
+} from '../../src/base/tools/index.ts'
 
 /**
  * An environment variable of every process that a demo starts, directly or not. It identifies

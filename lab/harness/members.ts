@@ -1,9 +1,9 @@
 /** Asks agents of either kind, Muster's or Serf's, in Serf's way. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import { formatAddress } from '../../src/base/index.ts'
-import { rpcSocketOf } from '../../src/api/index.ts'
-import { connectRpc } from '../../src/serf/index.ts'
+import { formatAddress } from '../../src/base/tools/index.ts'
+import { rpcSocketOf } from '../../src/cluster/api/index.ts'
+import { connectRpc } from '../../src/gossip/serf/index.ts'
 import { MUSTER, programPath } from './programs.ts'
 import { TestProcess } from './test-process.ts'
 

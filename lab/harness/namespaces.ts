@@ -3,7 +3,7 @@ import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_proces
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { systemClock } from '../../src/base/index.ts'
+import { systemClock } from '../../src/base/tools/index.ts'
 import { killMarked, MARK } from './leftovers.ts'
 import { programPath } from './programs.ts'
 

@@ -1,7 +1,7 @@
 import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Clock, messageOf, type Random, type Scope, sleep } from '../../src/base/index.ts'
+import { type Clock, messageOf, type Random, type Scope, sleep } from '../../src/base/tools/index.ts'
 import { withDeadline } from './deadline.ts'
 import { get } from './get.ts'
 import { startGuard } from './leftovers.ts'

@@ -1,5 +1,5 @@
 import { readdirSync } from 'node:fs'
-import { type Clock, isAlive, type ProcessIdentity, sleep } from '../../src/base/index.ts'
+import { type Clock, isAlive, type ProcessIdentity, sleep } from '../../src/base/tools/index.ts'
 
 /**
  * Time for HAProxy to notice that the kernel has closed a killed process's sockets. On a busy

@@ -1,7 +1,7 @@
 /** Real programs as processes of a test or benchmark. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync, readFileSync, statSync } from 'node:fs'
-import { identify, type ProcessIdentity } from '../../src/base/index.ts'
+import { identify, type ProcessIdentity } from '../../src/base/tools/index.ts'
 import { programPath } from './programs.ts'
 
 /** Without a log file, this many characters of output are kept. */

@@ -1,4 +1,4 @@
-import { assert } from '../../src/base/index.ts'
+import { assert } from '../../src/base/tools/index.ts'
 import { type Act, type ActStats, addCounts, newAct, statsOf } from './acts.ts'
 import { isPost, type Kind, KINDS } from './kinds.ts'
 

@@ -4,8 +4,8 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest } from '../../src/api/index.ts'
-import type { Scope } from '../../src/base/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
+import type { Scope } from '../../src/base/tools/index.ts'
 import { AddressTier } from '../harness/address-tier.ts'
 import { EMPTY_IMAGE, HostEngines } from '../harness/host-engines.ts'
 import { eventually } from '../harness/wait.ts'

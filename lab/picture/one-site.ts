@@ -1,7 +1,7 @@
 /** One balancer, and one pool of three servers. The trouble: one of them keeps crashing. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Scope } from '../../src/base/index.ts'
+import type { Scope } from '../../src/base/tools/index.ts'
 import { PATIENT_CHECK, Tier, untilReady } from '../harness/tier.ts'
 import { APP, type Scene, visit } from './scene.ts'
 

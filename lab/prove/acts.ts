@@ -1,4 +1,4 @@
-import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../src/base/index.ts'
+import { messageOf, type ProcessIdentity, signalProcess, sleep } from '../../src/base/tools/index.ts'
 import { get } from '../harness/get.ts'
 import { programOf, workersOf } from '../harness/haproxy-process.ts'
 import type { DemoServer } from '../harness/demo-tier.ts'

@@ -1,4 +1,4 @@
-import { messageOf, shuffle, sleep } from '../../src/base/index.ts'
+import { messageOf, shuffle, sleep } from '../../src/base/tools/index.ts'
 import { withDeadline } from '../harness/deadline.ts'
 import { type Act, ACTS, type ActKind, SERVERS_MAX } from './acts.ts'
 import type { ScenarioName } from './options.ts'

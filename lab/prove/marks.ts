@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { messageOf } from '../../src/base/index.ts'
+import { messageOf } from '../../src/base/tools/index.ts'
 import type { Load } from '../load/index.ts'
 
 /** Limit for a line from COMMAND. */

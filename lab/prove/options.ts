@@ -1,4 +1,4 @@
-import { parseDuration } from '../../src/base/index.ts'
+import { parseDuration } from '../../src/base/tools/index.ts'
 import { type Kind, KINDS } from '../load/kinds.ts'
 import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
 import { UsageError } from '../../src/cli/output/usage-error.ts'

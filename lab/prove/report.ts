@@ -1,4 +1,4 @@
-import { type Clock, systemClock } from '../../src/base/index.ts'
+import { type Clock, systemClock } from '../../src/base/tools/index.ts'
 import {
   type ActStats,
   KINDS,

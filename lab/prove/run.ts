@@ -7,7 +7,7 @@ import {
   sleep,
   systemClock,
   systemRandom,
-} from '../../src/base/index.ts'
+} from '../../src/base/tools/index.ts'
 import {
   isPost,
   collectExecuted,

@@ -1,4 +1,4 @@
-import { Scope, seededRandom, sleep, systemClock, systemRandom } from '../../src/base/index.ts'
+import { Scope, seededRandom, sleep, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { findObjections, lagWarning, startLoad } from '../load/index.ts'
 import { EXIT } from '../../src/cli/output/exit.ts'
 import { printMessage } from '../../src/cli/output/output.ts'

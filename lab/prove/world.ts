@@ -1,4 +1,4 @@
-import type { Clock, ProcessIdentity, Random } from '../../src/base/index.ts'
+import type { Clock, ProcessIdentity, Random } from '../../src/base/tools/index.ts'
 import type { Load } from '../load/index.ts'
 import { workersOf } from '../harness/haproxy-process.ts'
 import type { DemoServer, DemoTier } from '../harness/demo-tier.ts'

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../src/base/index.ts'
+import { seededRandom } from '../../src/base/tools/index.ts'
 import {
   type MemberInfo,
   type MemberEntry,
   type MemberState,
   PlainTable,
-} from '../../src/memberlist/index.ts'
+} from '../../src/gossip/memberlist/index.ts'
 import { ColumnTable, Roll } from './column-table.ts'
 
 const SEED = 9041

@@ -1,4 +1,4 @@
-import { type Random, shuffle } from '../../src/base/index.ts'
+import { type Random, shuffle } from '../../src/base/tools/index.ts'
 import {
   type Alive,
   type MemberInfo,
@@ -7,7 +7,7 @@ import {
   type MemberState,
   type SwimTable,
   type Suspicion,
-} from '../../src/memberlist/index.ts'
+} from '../../src/gossip/memberlist/index.ts'
 
 /**
  * Gives each member name a number, the same in all views of a ring. It is the member's index in

@@ -1,5 +1,5 @@
-import type { Member } from '../../src/memberlist/index.ts'
-import type { Tags } from '../../src/serf/index.ts'
+import type { Member } from '../../src/gossip/memberlist/index.ts'
+import type { Tags } from '../../src/gossip/serf/index.ts'
 import type { SimulatedMember } from './simulated-member.ts'
 
 /** The facts on which all members must agree. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeMessage } from '../../src/memberlist/index.ts'
+import { encodeMessage } from '../../src/gossip/memberlist/index.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 import { listBytes } from './traffic.ts'
 

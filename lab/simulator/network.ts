@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 export interface NetworkConfig {

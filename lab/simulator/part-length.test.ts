@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeMessage, type PacketMessage, type Versions } from '../../src/memberlist/index.ts'
+import { encodeMessage, type PacketMessage, type Versions } from '../../src/gossip/memberlist/index.ts'
 import { partLength } from './part-length.ts'
 
 const VSN: Versions = [1, 5, 2, 2, 5, 5]

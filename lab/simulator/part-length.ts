@@ -1,4 +1,4 @@
-import type { PacketMessage, PingSource } from '../../src/memberlist/index.ts'
+import type { PacketMessage, PingSource } from '../../src/gossip/memberlist/index.ts'
 
 /** The size of the type byte and the header of the map. */
 const HEAD_BYTES = 2

@@ -1,4 +1,4 @@
-import { shuffle } from '../../src/base/index.ts'
+import { shuffle } from '../../src/base/tools/index.ts'
 import type { Report } from './report.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 import type { Partition, Scenario, SlowMembers, Who } from './scenario.ts'

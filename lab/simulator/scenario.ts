@@ -1,4 +1,4 @@
-import type { SwimConfig, Timing } from '../../src/memberlist/index.ts'
+import type { SwimConfig, Timing } from '../../src/gossip/memberlist/index.ts'
 import type { Core } from './swarm.ts'
 
 /**

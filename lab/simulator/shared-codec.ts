@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/index.ts'
+import type { Random } from '../../src/base/tools/index.ts'
 import {
   type Alive,
   type MemberInfo,
@@ -11,7 +11,7 @@ import {
   sameVersions,
   type Suspect,
   type Versions,
-} from '../../src/memberlist/index.ts'
+} from '../../src/gossip/memberlist/index.ts'
 import { ColumnTable, Roll } from './column-table.ts'
 import { partLength } from './part-length.ts'
 

@@ -1,4 +1,4 @@
-import type { Address, Random, Timer } from '../../src/base/index.ts'
+import type { Address, Random, Timer } from '../../src/base/tools/index.ts'
 import {
   type MemberChange,
   type Effect,
@@ -8,7 +8,7 @@ import {
   type PushPull,
   Swim,
   type SwimConfig,
-} from '../../src/memberlist/index.ts'
+} from '../../src/gossip/memberlist/index.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { SharedCodec } from './shared-codec.ts'
 import { SimulatedSerf } from './simulated-serf.ts'

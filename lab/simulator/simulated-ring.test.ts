@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeSerfMessage } from '../../src/serf/index.ts'
+import { encodeSerfMessage } from '../../src/gossip/serf/index.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 
 const SEED = 9041

@@ -1,12 +1,12 @@
-import { type Address, assert, type Random, seededRandom } from '../../src/base/index.ts'
+import { type Address, assert, type Random, seededRandom } from '../../src/base/tools/index.ts'
 import {
   type MemberChange,
   type Member,
   PROFILES,
   type SwimConfig,
   type Timing,
-} from '../../src/memberlist/index.ts'
-import { encodeTags, type Tags } from '../../src/serf/index.ts'
+} from '../../src/gossip/memberlist/index.ts'
+import { encodeTags, type Tags } from '../../src/gossip/serf/index.ts'
 import { discordOf, type Expected } from './discord.ts'
 import { type NetworkConfig, SimulatedNetwork } from './network.ts'
 import { sharedCodec } from './shared-codec.ts'

@@ -1,6 +1,11 @@
-import type { Address, Random, Timer } from '../../src/base/index.ts'
-import { type MemberChange, type Delegate, type Member, PROFILES } from '../../src/memberlist/index.ts'
-import { SerfCore, type SerfEffect } from '../../src/serf/index.ts'
+import type { Address, Random, Timer } from '../../src/base/tools/index.ts'
+import {
+  type MemberChange,
+  type Delegate,
+  type Member,
+  PROFILES,
+} from '../../src/gossip/memberlist/index.ts'
+import { SerfCore, type SerfEffect } from '../../src/gossip/serf/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 /** The functions of memberlist that Serf uses. `SimulatedMember` provides them. */

@@ -1,4 +1,4 @@
-import { shuffle } from '../../src/base/index.ts'
+import { shuffle } from '../../src/base/tools/index.ts'
 import { SimulatedRing } from './simulated-ring.ts'
 
 /** One change of the ring in a random test, such as a crash. */

@@ -1,4 +1,4 @@
-import type { PushPullNode } from '../../src/memberlist/index.ts'
+import type { PushPullNode } from '../../src/gossip/memberlist/index.ts'
 
 /** The traffic that one member, or all members, have sent since the start. */
 export interface Traffic {

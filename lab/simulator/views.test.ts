@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { seededRandom } from '../../src/base/index.ts'
+import { seededRandom } from '../../src/base/tools/index.ts'
 import { Views } from './views.ts'
 
 test('the running count of agreeing pairs equals a full count after any sequence of events', () => {

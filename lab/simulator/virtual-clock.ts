@@ -1,5 +1,5 @@
-import type { Clock, Timer } from '../../src/base/index.ts'
-import { type QueuedTimer, TimerQueue } from '../../src/memberlist/index.ts'
+import type { Clock, Timer } from '../../src/base/tools/index.ts'
+import { type QueuedTimer, TimerQueue } from '../../src/gossip/memberlist/index.ts'
 
 /**
  * A clock for simulations. It jumps from one timer to the next, so hours pass in seconds, always

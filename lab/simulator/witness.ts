@@ -1,4 +1,4 @@
-import type { MemberChange, Member } from '../../src/memberlist/index.ts'
+import type { MemberChange, Member } from '../../src/gossip/memberlist/index.ts'
 import { News } from './news.ts'
 import type { Cost, Report, Sample } from './report.ts'
 import type { SimulatedRing } from './simulated-ring.ts'

@@ -6,7 +6,7 @@
  * With `--verdict`, it checks the status of two balancers instead: `verdict/run.ts`.
  */
 import { parseArgs } from 'node:util'
-import { seededRandom, systemRandom } from '../../src/base/index.ts'
+import { seededRandom, systemRandom } from '../../src/base/tools/index.ts'
 import { drawFault, type Fault } from './faults.ts'
 import { SoakRing } from './ring.ts'
 import { discord, unheard } from './truth.ts'

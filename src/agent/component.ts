@@ -1,6 +1,6 @@
-import type { ApiBackend, Handlers } from '../api/index.ts'
-import { assert, Scope } from '../base/index.ts'
-import type { RaisedAlert } from '../diagnostics/index.ts'
+import type { ApiBackend, Handlers } from '../cluster/api/index.ts'
+import { assert, Scope } from '../base/tools/index.ts'
+import type { RaisedAlert } from '../operator/diagnostics/index.ts'
 import type { Peers } from '../cluster/peers/index.ts'
 
 /** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */

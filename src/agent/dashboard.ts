@@ -10,8 +10,8 @@ import {
   NotFoundError,
   RefusedError,
   type Role,
-} from '../api/index.ts'
-import { KeyedApi, Keys } from '../api/server.ts'
+} from '../cluster/api/index.ts'
+import { KeyedApi, Keys } from '../cluster/api/server.ts'
 import {
   type Address,
   type Clock,
@@ -23,9 +23,9 @@ import {
   messageOf,
   readRegularFile,
   type Scope,
-} from '../base/index.ts'
-import type { Journal } from '../journal/index.ts'
-import type { Engine } from '../serf/index.ts'
+} from '../base/tools/index.ts'
+import type { Journal } from '../base/journal/index.ts'
+import type { Engine } from '../gossip/serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
@@ -79,7 +79,7 @@ export class Dashboard {
   async listenForHaproxy(): Promise<void> {
     const { dashboard, run_dir } = this.#config
     if (dashboard.host === undefined) return
-    const path = (await import('../haproxy/index.ts')).dashboardPath({ runDir: run_dir })
+    const path = (await import('../balancer/haproxy/index.ts')).dashboardPath({ runDir: run_dir })
     try {
       await this.#api.listenForProxy(path, dashboard.host)
       this.#proxySocket = path
@@ -153,7 +153,7 @@ export class Dashboard {
     if (host === undefined || this.#proxySocket === undefined) return undefined
     const settings = balancing.settings()
     const file = await readRegularFile(settings.config, HAPROXY_FILE_BYTES_MAX).catch(() => '')
-    const { DASHBOARD_BACKEND, dashboardOrigin } = await import('../haproxy/index.ts')
+    const { DASHBOARD_BACKEND, dashboardOrigin } = await import('../balancer/haproxy/index.ts')
     const isServed =
       file.includes(this.#proxySocket) && file.includes(`use_backend ${DASHBOARD_BACKEND}`)
     return isServed ? dashboardOrigin(host, settings) : undefined

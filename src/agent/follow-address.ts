@@ -1,4 +1,4 @@
-import { type Deps, type Scope, watchAddress } from '../base/index.ts'
+import { type Deps, type Scope, watchAddress } from '../base/tools/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { ClusterAlert } from '../cluster/node/sentences.ts'
 

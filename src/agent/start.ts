@@ -1,4 +1,4 @@
-import { Scope } from '../base/index.ts'
+import { Scope } from '../base/tools/index.ts'
 import type { AgentConfig } from '../config/index.ts'
 import type { Agent } from './agent.ts'
 import { Components } from './component.ts'

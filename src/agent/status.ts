@@ -1,8 +1,8 @@
-import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../api/index.ts'
-import { formatAddress, VERSION } from '../base/index.ts'
-import { memberOf } from '../pool/index.ts'
-import type { Engine } from '../serf/index.ts'
-import type { ServiceStatus, Supervisor } from '../supervisor/index.ts'
+import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../cluster/api/index.ts'
+import { formatAddress, VERSION } from '../base/tools/index.ts'
+import { memberOf } from '../balancer/pool/index.ts'
+import type { Engine } from '../gossip/serf/index.ts'
+import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import { haproxyProcessOf } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
@@ -13,7 +13,7 @@ import {
   replacementOf,
   type Sources,
   toSentence,
-} from '../diagnostics/index.ts'
+} from '../operator/diagnostics/index.ts'
 
 interface StatusDeps {
   readonly node: string

@@ -11,9 +11,9 @@ import {
   type RequestOf,
   NotFoundError,
   RefusedError,
-} from '../api/index.ts'
-import { startApi } from '../api/server.ts'
-import { silentLog } from '../base/index.ts'
+} from '../cluster/api/index.ts'
+import { startApi } from '../cluster/api/server.ts'
+import { silentLog } from '../base/tools/index.ts'
 import { checkCommand, withTwoDashes } from './options/arguments.ts'
 import { runDrain } from './commands/drain.ts'
 import { exitCodeOf } from './output/exit.ts'

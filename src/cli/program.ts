@@ -3,7 +3,7 @@
  * is loaded only when that command is named. `demo` and `prove` have their files in `lab/`.
  */
 import { Command, type Option } from 'commander'
-import { VERSION } from '../base/index.ts'
+import { VERSION } from '../base/tools/index.ts'
 import { checkCommand, commandNameIn } from './options/arguments.ts'
 import { type CommandSpec, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'

@@ -1,5 +1,5 @@
-import type { PlanReport } from '../api/index.ts'
-import { hideSetting } from '../base/index.ts'
+import type { PlanReport } from '../cluster/api/index.ts'
+import { hideSetting } from '../base/tools/index.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema } from './schema.ts'
 import { withWrittenDurations } from './schema-walk.ts'

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { hintFor, isSecretSetting, mayShowSecret } from '../base/index.ts'
+import { hintFor, isSecretSetting, mayShowSecret } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { schemasAt } from './schema-walk.ts'
 import type { Path, Source } from './text-file.ts'

@@ -1,5 +1,5 @@
 import { isIP } from 'node:net'
-import { type Address, canonicalIp, messageOf } from '../base/index.ts'
+import { type Address, canonicalIp, messageOf } from '../base/tools/index.ts'
 import {
   isBalancer,
   poolsIn,
@@ -8,8 +8,8 @@ import {
   shareTag,
   withBalancerRole,
 } from '../cluster/tags/tags.ts'
-import { readEnvFiles, replicasOf, type ServiceSpec } from '../supervisor/index.ts'
-import { parseHandler } from '../handlers/index.ts'
+import { readEnvFiles, replicasOf, type ServiceSpec } from '../host/supervisor/index.ts'
+import { parseHandler } from '../gossip/handlers/index.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import { readBalancerKey, readKeys, readTagsFile } from './cluster-files.ts'
 import type { ProblemReporter } from './problems.ts'

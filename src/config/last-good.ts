@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { type Log, messageOf, writeFileAtomic } from '../base/index.ts'
+import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
 import { type ConfigWorld, systemWorld } from './drivers/world.ts'
 import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
 

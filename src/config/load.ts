@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net'
-import { formatAddress, messageOf, nearest } from '../base/index.ts'
+import { formatAddress, messageOf, nearest } from '../base/tools/index.ts'
 import { checkAgainst } from './check.ts'
 import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
 import { type CompleteSettings, completeSettings, SERF_RPC } from './complete.ts'

@@ -1,4 +1,4 @@
-import { MusterError } from '../base/index.ts'
+import { MusterError } from '../base/tools/index.ts'
 
 export interface ConfigProblem {
   /** The setting, such as `services.web.port`. Empty: the whole file. */

@@ -1,5 +1,5 @@
-import type { ServiceSpec } from '../supervisor/index.ts'
-import { pathsIn, pathsOfRootStep } from '../supervisor/schema.ts'
+import type { ServiceSpec } from '../host/supervisor/index.ts'
+import { pathsIn, pathsOfRootStep } from '../host/supervisor/schema.ts'
 import type { CompleteSettings } from './complete.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'

@@ -1,4 +1,4 @@
-import { SIGNALS } from '../supervisor/schema.ts'
+import { SIGNALS } from '../host/supervisor/schema.ts'
 import type { FileStart, Folder } from './drivers/world.ts'
 
 const OWN_FILES: readonly string[] = [

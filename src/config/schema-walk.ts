@@ -1,6 +1,6 @@
 import * as z from 'zod'
-import { writeDuration } from '../base/index.ts'
-import { duration, pathSchemas } from '../base/schema.ts'
+import { writeDuration } from '../base/tools/index.ts'
+import { duration, pathSchemas } from '../base/tools/schema.ts'
 import { isRecord } from './settings.ts'
 
 /** Returns the schemas of the value at `path`: one for each type that is allowed there. */

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { acme } from '../acme/schema.ts'
+import { acme } from '../balancer/acme/schema.ts'
 import {
   address,
   conflict,
@@ -13,13 +13,13 @@ import {
   section,
   settings,
   text,
-} from '../base/schema.ts'
-import { ship } from '../logs/schema.ts'
-import { hostPortOf } from '../supervisor/index.ts'
-import { service } from '../supervisor/schema.ts'
+} from '../base/tools/schema.ts'
+import { ship } from '../host/logs/schema.ts'
+import { hostPortOf } from '../host/supervisor/index.ts'
+import { service } from '../host/supervisor/schema.ts'
 import { balancer } from './balancer.ts'
 import { cluster } from '../cluster/node/schema.ts'
-import { providers } from '../providers/schema.ts'
+import { providers } from '../balancer/providers/schema.ts'
 
 /** The facilities that Serf knows, in the order of RFC 5424, section 6.2.1. */
 const FACILITIES = [

@@ -1,4 +1,4 @@
-import { messageOf } from '../base/index.ts'
+import { messageOf } from '../base/tools/index.ts'
 import { checkAgainst } from './check.ts'
 import type { ConfigWorld } from './drivers/world.ts'
 import { FileSchema } from './schema.ts'

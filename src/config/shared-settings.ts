@@ -5,13 +5,13 @@
  */
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import type { BalancerSettingsAnswer } from '../api/index.ts'
-import { formatAddress } from '../base/index.ts'
+import type { BalancerSettingsAnswer } from '../cluster/api/index.ts'
+import { formatAddress } from '../base/tools/index.ts'
 import type { BalancerSettings } from './complete.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema, type Settings } from './schema.ts'
 import { isRecord } from './settings.ts'
-import { providers } from '../providers/schema.ts'
+import { providers } from '../balancer/providers/schema.ts'
 
 /**
  * Why a setting is not copied.

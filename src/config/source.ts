@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { hintFor } from '../base/index.ts'
+import { hintFor } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
 import { parseText, type Path, type Source } from './text-file.ts'

@@ -12,7 +12,7 @@ import {
   visit,
   type YAMLError,
 } from 'yaml'
-import { mayShowSecret, messageOf } from '../base/index.ts'
+import { mayShowSecret, messageOf } from '../base/tools/index.ts'
 import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
 
 /** The keys that lead to a setting, such as `['services', 'web', 'port']`. */

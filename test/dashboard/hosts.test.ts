@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const cluster = { encrypt: randomBytes(32).toString('base64') }
 const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid

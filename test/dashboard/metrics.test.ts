@@ -8,8 +8,8 @@ import { get } from '../../lab/harness/get.ts'
 import { programPath } from '../../lab/harness/programs.ts'
 import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import type { SinkReport } from '../../src/api/index.ts'
-import { metricsText } from '../../src/api/server.ts'
+import type { SinkReport } from '../../src/cluster/api/index.ts'
+import { metricsText } from '../../src/cluster/api/server.ts'
 import { REPORTS } from './support/reports.ts'
 
 const EXAMPLES = join(import.meta.dirname, '../../examples/prometheus')

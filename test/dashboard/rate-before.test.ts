@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { rateBefore } from '../../src/dashboard/rate-before.ts'
+import { rateBefore } from '../../src/operator/dashboard/rate-before.ts'
 
 const rateAfter = (...rates: number[]) => {
   const points = rates.map((requests, index) => ({

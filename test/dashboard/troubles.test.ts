@@ -15,7 +15,7 @@ import {
 } from '../../lab/harness/browser.ts'
 import { verdictOn } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { sleep, systemClock } from '../../src/base/index.ts'
+import { sleep, systemClock } from '../../src/base/tools/index.ts'
 import { SERVERS, Shop } from './support/shop.ts'
 import { type Trouble, TROUBLES } from './support/troubles.ts'
 

@@ -14,7 +14,7 @@ import { TestAuthority } from '../../lab/harness/authority.ts'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { Scope } from '../../src/base/index.ts'
+import { Scope } from '../../src/base/tools/index.ts'
 
 const NAME = 'shop.example.test'
 /** The test's own process in the LAN. */

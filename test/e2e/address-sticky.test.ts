@@ -6,7 +6,7 @@ import { AddressTier } from '../../lab/harness/address-tier.ts'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { programPath } from '../../lab/harness/programs.ts'
 import { until } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { StickySite, strayed, type User } from '../support/drivers/sticky-site.ts'
 
 /** The test's own process in the LAN, and the first address of its users. */

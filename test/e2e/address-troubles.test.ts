@@ -10,8 +10,8 @@ import { AddressTier } from '../../lab/harness/address-tier.ts'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { ask } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { apiRequest, RefusedError } from '../../src/api/index.ts'
-import { tableOf, tableText } from '../../src/vip/files.ts'
+import { apiRequest, RefusedError } from '../../src/cluster/api/index.ts'
+import { tableOf, tableText } from '../../src/balancer/vip/files.ts'
 
 async function untilSaid(machine: Machine, sentence: RegExp): Promise<void> {
   await eventually(

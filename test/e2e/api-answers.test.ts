@@ -9,10 +9,10 @@ import { get } from '../../lab/harness/get.ts'
 import { open, send } from '../../lab/harness/keys.ts'
 import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import * as answers from '../../src/api/answers/index.ts'
-import { apiRequest, type Endpoint, toRawRequest } from '../../src/api/index.ts'
-import { ROUTES } from '../../src/api/routes.ts'
-import { askPeer } from '../../src/api/server.ts'
+import * as answers from '../../src/cluster/api/answers/index.ts'
+import { apiRequest, type Endpoint, toRawRequest } from '../../src/cluster/api/index.ts'
+import { ROUTES } from '../../src/cluster/api/routes.ts'
+import { askPeer } from '../../src/cluster/api/server.ts'
 
 const BALANCER_KEY = randomBytes(32)
 const cluster = { encrypt: randomBytes(32).toString('base64') }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { AddressTier } from '../../lab/harness/address-tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 test('the hook learns each active balancer and the end of the last one, and doctor shows its failure', async () => {
   await using tier = await AddressTier.start({

@@ -2,8 +2,8 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { startSerf } from '../../src/serf/index.ts'
+import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { startSerf } from '../../src/gossip/serf/index.ts'
 import {
   ask,
   loadOn,

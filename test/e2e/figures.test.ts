@@ -10,8 +10,8 @@ import {
   untilReady,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
-import { VERSION } from '../../src/base/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
+import { VERSION } from '../../src/base/tools/index.ts'
 import { whyText } from '../../src/cli/commands/why.ts'
 
 /** Answers after 30 ms. Paths in `/orders` get a 502. */

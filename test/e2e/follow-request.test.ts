@@ -1,7 +1,7 @@
 /** `muster logs --everywhere --grep ID` finds a request, and what the application wrote about it. */
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'

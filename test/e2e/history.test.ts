@@ -4,7 +4,7 @@ import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import type { HistoryPage, HistoryPools } from '../../src/api/index.ts'
+import type { HistoryPage, HistoryPools } from '../../src/cluster/api/index.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import {
   PATIENT_CHECK,

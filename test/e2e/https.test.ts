@@ -20,7 +20,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { askPeer } from '../../src/api/server.ts'
+import { askPeer } from '../../src/cluster/api/server.ts'
 
 const NAME = 'shop.example.test'
 const KEY = Buffer.alloc(32, 7).toString('base64')

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { keyFor, open, send } from '../../lab/harness/keys.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest, type HistoryPage } from '../../src/api/index.ts'
+import { apiRequest, type HistoryPage } from '../../src/cluster/api/index.ts'
 
 const HOST = 'ops.example.test'
 const READING = [

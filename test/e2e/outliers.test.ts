@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { loadOn, poolOf, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 /**
  * Each request takes `WORK_MS` of the only worker, also a health check. `/block` stops the event loop for good, and

@@ -14,7 +14,7 @@ import {
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { ScaleTier } from '../../lab/harness/scale-tier.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { sharesIn } from '../../src/cluster/tags/index.ts'
 import { wantedOn } from '../support/wanted.ts'
 

@@ -3,11 +3,11 @@ import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { findHaproxy } from '../../src/haproxy/index.ts'
+import { findHaproxy } from '../../src/balancer/haproxy/index.ts'
 import { curl, STATUS } from '../support/drivers/site.ts'
 import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const APPLICATION = `
 import { appendFileSync } from 'node:fs'

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
 import { PATIENT_CHECK, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 /** Starts the host `host-N`, whose service `web` has these settings. */
 function startHost(tier: Tier, host: number, web: object): TierAgent {

@@ -17,7 +17,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 /** Its argument names the caller. The files `hang` and `broken-CALLER` make it fail. */
 const SCRIPT = `cd "$(dirname "$0")"

@@ -16,7 +16,7 @@ import { linesOf, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { loadConfig, loadLastGood } from '../../src/config/index.ts'
 import { saveLastGood } from '../../src/config/last-good.ts'
-import { findAccount, silentLog } from '../../src/base/index.ts'
+import { findAccount, silentLog } from '../../src/base/tools/index.ts'
 
 const NOBODY = findAccount('nobody') ?? { uid: 0, gid: 0, home: '' }
 const KEY = Buffer.alloc(32, 9).toString('base64')

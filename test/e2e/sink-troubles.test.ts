@@ -8,7 +8,7 @@ import { expect, test } from 'vitest'
 import { sentencesIn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { send } from '../../lab/harness/keys.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 
 test('status, doctor and /metrics name a sink that refuses, without its token, and that is no harm', {
   tags: 'long',

@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { sentencesIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
-import { BUILT_IN_TEMPLATES, socketPaths } from '../../src/haproxy/index.ts'
-import { openRuntimeSession } from '../../src/haproxy/drivers/runtime-socket.ts'
-import { systemClock } from '../../src/base/index.ts'
+import { BUILT_IN_TEMPLATES, socketPaths } from '../../src/balancer/haproxy/index.ts'
+import { openRuntimeSession } from '../../src/balancer/haproxy/drivers/runtime-socket.ts'
+import { systemClock } from '../../src/base/tools/index.ts'
 import { type StickyPool, StickySite, strayed, type User } from '../support/drivers/sticky-site.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')

@@ -3,8 +3,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { startSerf } from '../../src/serf/index.ts'
+import { Scope, silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { startSerf } from '../../src/gossip/serf/index.ts'
 import { serf } from '../../lab/harness/members.ts'
 import {
   ask,

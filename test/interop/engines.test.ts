@@ -1,6 +1,6 @@
 import { describe, test } from 'vitest'
-import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/index.ts'
-import { startRemoteSerf, startSerf } from '../../src/serf/index.ts'
+import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/tools/index.ts'
+import { startRemoteSerf, startSerf } from '../../src/gossip/serf/index.ts'
 import { type EnginePair, engineConformance } from '../support/index.ts'
 import { members } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'

@@ -1,6 +1,6 @@
 /** `muster serf` is Serf's command: recorded runs, scripted agents, and the help. */
 import { describe, expect, test } from 'vitest'
-import type { MsgpackValue } from '../../src/codec/index.ts'
+import type { MsgpackValue } from '../../src/base/codec/index.ts'
 import { type RecordedRun, recordedRuns } from './recorded-runs.ts'
 import { DIFFERENT, MONITORS, ours, replayRuns, theirs } from './replayed-runs.ts'
 import { ScriptedAgent } from '../support/drivers/scripted-agent.ts'

@@ -1,9 +1,9 @@
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { promisify } from 'node:util'
 import { afterEach, expect, test } from 'vitest'
-import { silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { Keyring } from '../../src/memberlist/index.ts'
-import { type Serf, type SerfConfig, type SerfEvent, startSerf } from '../../src/serf/index.ts'
+import { silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { Keyring } from '../../src/gossip/memberlist/index.ts'
+import { type Serf, type SerfConfig, type SerfEvent, startSerf } from '../../src/gossip/serf/index.ts'
 import { until } from '../../lab/harness/wait.ts'
 
 /**

@@ -15,7 +15,7 @@ const pages = new Map(['memberlist', 'serf', 'serf-rpc'].map(page => [page, sect
 /** `(serf-rpc §1.1, 5)` anywhere; in the test titles of memberlist also `(6.2)`. */
 function citationsIn(file: string, text: string): { page: string; section: string }[] {
   const named = [...text.matchAll(/\((memberlist|serf|serf-rpc) §?(\d[\d., ]*)/g)]
-  const titles = file.startsWith('src/memberlist/')
+  const titles = file.startsWith('src/gossip/memberlist/')
     ? [...text.matchAll(/^test\('.*()\((\d[\d., ]*)(?:;.*)?\)', /gm)]
     : []
   return [...named, ...titles].flatMap(([, page, numbers]) =>

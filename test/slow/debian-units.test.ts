@@ -6,9 +6,9 @@ import { basename, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { parse } from 'yaml'
 import { thisHost } from '../../src/cli/host/import-host.ts'
-import { parseEnvFile } from '../../src/base/index.ts'
-import { addToMusterYaml, type Host, importFile, templateOf } from '../../src/import/index.ts'
-import { service } from '../../src/supervisor/schema.ts'
+import { parseEnvFile } from '../../src/base/tools/index.ts'
+import { addToMusterYaml, type Host, importFile, templateOf } from '../../src/operator/import/index.ts'
+import { service } from '../../src/host/supervisor/schema.ts'
 
 const PACKAGES =
   `apache2 beanstalkd bind9 caddy coturn dnsmasq docker-registry dovecot-core etcd-server influxdb lighttpd

@@ -6,9 +6,15 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { DEPLOYMENTS, type Kubernetes, PODS, SERVICES, SLICES } from '../../lab/harness/kubernetes.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { formatAddress, Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import type { From } from '../../src/pool/schema.ts'
-import { type Provider, type RegistryAccess, STARTERS } from '../../src/providers/index.ts'
+import {
+  formatAddress,
+  Scope,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../src/base/tools/index.ts'
+import type { From } from '../../src/balancer/pool/schema.ts'
+import { type Provider, type RegistryAccess, STARTERS } from '../../src/balancer/providers/index.ts'
 import {
   addPod,
   addService,

@@ -2,10 +2,10 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { OpenSearch } from '../../lab/harness/opensearch.ts'
 import { Tier } from '../../lab/harness/tier.ts'
-import { silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { elasticsearchSink } from '../../src/logs/drivers/sinks/elasticsearch.ts'
-import { indexAt } from '../../src/logs/index-template.ts'
-import type { LogRecord } from '../../src/logs/index.ts'
+import { silentLog, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { elasticsearchSink } from '../../src/host/logs/drivers/sinks/elasticsearch.ts'
+import { indexAt } from '../../src/host/logs/index-template.ts'
+import type { LogRecord } from '../../src/host/logs/index.ts'
 import { numberedRecords, REQUEST_RECORD } from '../support/log-record.ts'
 
 const { signal } = new AbortController()

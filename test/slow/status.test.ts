@@ -4,8 +4,8 @@ import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { BACKUP } from '../../lab/soak/verdict/compare.ts'
 import { Site } from '../../lab/soak/verdict/site.ts'
-import { apiRequest, summaryLine, type Summary } from '../../src/api/index.ts'
-import { sleep, systemClock } from '../../src/base/index.ts'
+import { apiRequest, summaryLine, type Summary } from '../../src/cluster/api/index.ts'
+import { sleep, systemClock } from '../../src/base/tools/index.ts'
 
 const PATIENCE_MS = 60_000
 const SERVERS = ['web-1', 'web-2', 'web-3']

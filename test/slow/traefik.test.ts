@@ -13,7 +13,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { fragileService } from '../support/fragile-service.ts'
 
 const encrypt = Buffer.alloc(32, 7).toString('base64')

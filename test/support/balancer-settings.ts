@@ -1,5 +1,5 @@
 import type * as z from 'zod'
-import { balancer } from '../../src/haproxy/config/schema.ts'
+import { balancer } from '../../src/balancer/haproxy/config/schema.ts'
 
 type Given = z.input<typeof balancer>
 

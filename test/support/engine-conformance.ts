@@ -1,5 +1,5 @@
-import { assert, sleep, systemClock } from '../../src/base/index.ts'
-import type { Engine, SerfEvent, SerfMember } from '../../src/serf/index.ts'
+import { assert, sleep, systemClock } from '../../src/base/tools/index.ts'
+import type { Engine, SerfEvent, SerfMember } from '../../src/gossip/serf/index.ts'
 import { until } from '../../lab/harness/wait.ts'
 
 /** Two engines that know each other, both with the tag `role=web`. */

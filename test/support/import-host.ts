@@ -1,4 +1,4 @@
-import type { Host } from '../../src/import/index.ts'
+import type { Host } from '../../src/operator/import/index.ts'
 
 const GROUPS = new Map([
   ['root', 0],

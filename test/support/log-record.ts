@@ -1,4 +1,4 @@
-import type { LogRecord } from '../../src/logs/index.ts'
+import type { LogRecord } from '../../src/host/logs/index.ts'
 
 /** The last millisecond of a day. */
 const AT_MS = Date.parse('2026-11-21T23:59:59.999Z')

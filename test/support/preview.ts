@@ -1,10 +1,10 @@
-import { loadTemplate } from '../../src/haproxy/load-template.ts'
-import { newServer, type WantedServer } from '../../src/pool/index.ts'
-import { assertRunDir, type BalancerConfig } from '../../src/haproxy/config/config.ts'
-import { Layout } from '../../src/haproxy/plan/layout.ts'
+import { loadTemplate } from '../../src/balancer/haproxy/load-template.ts'
+import { newServer, type WantedServer } from '../../src/balancer/pool/index.ts'
+import { assertRunDir, type BalancerConfig } from '../../src/balancer/haproxy/config/config.ts'
+import { Layout } from '../../src/balancer/haproxy/plan/layout.ts'
 
 /** HAProxy needs these files to check a previewed one. */
-export { makeRunFiles } from '../../src/haproxy/drivers/files.ts'
+export { makeRunFiles } from '../../src/balancer/haproxy/drivers/files.ts'
 
 /** Enough file descriptors for each configuration. */
 const DESCRIPTORS = 1_048_576

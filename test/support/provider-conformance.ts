@@ -1,9 +1,20 @@
 /** The tests that every provider must pass, against its real source. */
 import { expect, test } from 'vitest'
 import { until } from '../../lab/harness/wait.ts'
-import { formatAddress, Scope, silentLog, systemClock, systemRandom } from '../../src/base/index.ts'
-import { refusalOf, type WantedServer } from '../../src/pool/index.ts'
-import type { Listing, PoolContext, Provider, RegistryAccess } from '../../src/providers/provider.ts'
+import {
+  formatAddress,
+  Scope,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../src/base/tools/index.ts'
+import { refusalOf, type WantedServer } from '../../src/balancer/pool/index.ts'
+import type {
+  Listing,
+  PoolContext,
+  Provider,
+  RegistryAccess,
+} from '../../src/balancer/providers/provider.ts'
 
 export const NO_ACCESS: RegistryAccess = { settings: {}, env: {}, dockerSocket: '/nowhere' }
 

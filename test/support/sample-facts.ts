@@ -2,15 +2,15 @@
  * Facts about a cluster without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
  * lb-1 gives the answer.
  */
-import type { DrainReport, HistoryRecord } from '../../src/api/index.ts'
+import type { DrainReport, HistoryRecord } from '../../src/cluster/api/index.ts'
 import type {
   Facts,
   MemberFacts,
   ServerFacts,
   ServiceFacts,
-} from '../../src/diagnostics/alerts/facts.ts'
-import { ALERT_TYPES } from '../../src/diagnostics/alerts/types/table.ts'
-import { SENTENCES } from '../../src/diagnostics/alerts/to-sentence.ts'
+} from '../../src/operator/diagnostics/alerts/facts.ts'
+import { ALERT_TYPES } from '../../src/operator/diagnostics/alerts/types/table.ts'
+import { SENTENCES } from '../../src/operator/diagnostics/alerts/to-sentence.ts'
 
 const NOW = Date.parse('2026-11-21T12:00:00Z')
 const ago = (seconds: number) => new Date(NOW - seconds * 1000).toISOString()

@@ -1,4 +1,4 @@
-import { NO_REQUESTS, type PoolSample, type Sample } from '../../src/metrics/index.ts'
+import { NO_REQUESTS, type PoolSample, type Sample } from '../../src/balancer/metrics/index.ts'
 
 /** Returns one second with these pools. */
 export function sampleOf(

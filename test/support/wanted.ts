@@ -1,5 +1,5 @@
 import type { TierAgent } from '../../lab/harness/tier.ts'
-import { apiRequest } from '../../src/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
 import { balancerViewIn } from '../../src/cluster/tags/index.ts'
 
 /** Returns the number of replicas that a balancer announces for a pool. */

@@ -1,4 +1,4 @@
-import { assert } from '../../../src/base/index.ts'
+import { assert } from '../../../src/base/tools/index.ts'
 import { ConfigError, loadConfig } from '../../../src/config/index.ts'
 import { kept } from '../corpus.ts'
 import { type Target, target } from '../target.ts'

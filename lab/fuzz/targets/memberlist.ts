@@ -1,5 +1,5 @@
-import { assert, ipToBytes, type Random, seededRandom } from '../../../src/base/index.ts'
-import { CodecError } from '../../../src/codec/index.ts'
+import { assert, ipToBytes, type Random, seededRandom } from '../../../src/base/tools/index.ts'
+import { CodecError } from '../../../src/base/codec/index.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -12,7 +12,7 @@ import {
   sealStream,
   StreamReader,
   Swim,
-} from '../../../src/memberlist/index.ts'
+} from '../../../src/gossip/memberlist/index.ts'
 import { recorded } from '../corpus.ts'
 import { type Sample, type Target, target } from '../target.ts'
 

@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
-import { assert, type Clock, type Random, silentLog } from '../../../src/base/index.ts'
-import { CodecError } from '../../../src/codec/index.ts'
+import { assert, type Clock, type Random, silentLog } from '../../../src/base/tools/index.ts'
+import { CodecError } from '../../../src/base/codec/index.ts'
 import {
   encodeTags,
   REQUEST_BYTES_MAX,
@@ -16,7 +16,7 @@ import {
   type RpcSubscription,
   type SerfEvent,
   type SerfMember,
-} from '../../../src/serf/index.ts'
+} from '../../../src/gossip/serf/index.ts'
 import { recorded } from '../corpus.ts'
 import { type Sample, type Target, target } from '../target.ts'
 import { chunksOf } from './memberlist.ts'

@@ -1,4 +1,4 @@
-import { assert, type Random } from '../../../src/base/index.ts'
+import { assert, type Random } from '../../../src/base/tools/index.ts'
 import {
   CodecError,
   decodeMsgpack,
@@ -6,8 +6,8 @@ import {
   lzwCompress,
   lzwDecompress,
   ValueScanner,
-} from '../../../src/codec/index.ts'
-import type { Member } from '../../../src/memberlist/index.ts'
+} from '../../../src/base/codec/index.ts'
+import type { Member } from '../../../src/gossip/memberlist/index.ts'
 import {
   decodeSerfMessage,
   decodeTags,
@@ -17,7 +17,7 @@ import {
   filtersMatch,
   SerfCore,
   Snapshot,
-} from '../../../src/serf/index.ts'
+} from '../../../src/gossip/serf/index.ts'
 import { kept, recordedSerf } from '../corpus.ts'
 import { type Sample, type Target, target } from '../target.ts'
 

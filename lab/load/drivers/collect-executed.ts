@@ -1,7 +1,7 @@
 import { readFile, stat } from 'node:fs/promises'
 import * as http from 'node:http'
 import * as https from 'node:https'
-import { messageOf } from '../../../src/base/index.ts'
+import { messageOf } from '../../../src/base/tools/index.ts'
 import { headerOf } from './recorder.ts'
 
 /** The ids in the ledgers of the servers. */

@@ -1,6 +1,6 @@
 import * as http from 'node:http'
 import * as https from 'node:https'
-import type { Clock } from '../../../src/base/index.ts'
+import type { Clock } from '../../../src/base/tools/index.ts'
 import { isPost, type Kind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'

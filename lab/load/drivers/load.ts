@@ -1,4 +1,4 @@
-import { type Clock, type Random, sleep } from '../../../src/base/index.ts'
+import { type Clock, type Random, sleep } from '../../../src/base/tools/index.ts'
 import { type Kind, KINDS } from '../kinds.ts'
 import { LagMeter, type ProcessLag } from '../lag-meter.ts'
 import { Pace } from '../pace.ts'

@@ -1,4 +1,4 @@
-import { type Clock, type Random, sleep } from '../../../src/base/index.ts'
+import { type Clock, type Random, sleep } from '../../../src/base/tools/index.ts'
 import type { LoadSettings } from './load-config.ts'
 import type { RequestRecorder } from './recorder.ts'
 import { SocketClient, type SocketDeps } from './socket-client.ts'

@@ -3,7 +3,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { seededRandom, systemClock } from '../../../src/base/index.ts'
+import { seededRandom, systemClock } from '../../../src/base/tools/index.ts'
 import { startLoad } from './load.ts'
 
 type Echo = (socket: WebSocket, text: string, nth: number) => void

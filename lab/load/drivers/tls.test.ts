@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { WebSocketServer } from 'ws'
-import { seededRandom, systemClock } from '../../../src/base/index.ts'
+import { seededRandom, systemClock } from '../../../src/base/tools/index.ts'
 import { KINDS } from '../kinds.ts'
 import { startLoad } from './load.ts'
 

@@ -1,5 +1,5 @@
 /** The faults of `muster prove address --faults`. Each hits the active balancer of the address, and is repaired afterwards. */
-import { systemClock } from '../../../src/base/index.ts'
+import { systemClock } from '../../../src/base/tools/index.ts'
 import type { Victim } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import type { Fault, Split } from '../options.ts'

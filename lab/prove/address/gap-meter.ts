@@ -1,6 +1,6 @@
 /** Measures how long a site takes no new connections. */
 import { connect } from 'node:net'
-import { sumOf, systemClock } from '../../../src/base/index.ts'
+import { sumOf, systemClock } from '../../../src/base/tools/index.ts'
 
 /** A request that needs longer belongs to the gap. Linux repeats a lost SYN only after a second. */
 const ANSWER_MS_MAX = 200

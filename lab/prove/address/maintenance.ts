@@ -1,5 +1,5 @@
 /** `muster prove address`: each balancer is drained, stopped and started again under load, and no connection breaks. */
-import { messageOf, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { messageOf, systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import { printMessage } from '../../../src/cli/output/output.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { findObjections, lagWarning, type Load, startLoad } from '../../load/index.ts'

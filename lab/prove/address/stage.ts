@@ -1,5 +1,5 @@
 /** The tier of `muster prove address`, and waits that end with Ctrl-C. */
-import { messageOf, sleep, systemClock } from '../../../src/base/index.ts'
+import { messageOf, sleep, systemClock } from '../../../src/base/tools/index.ts'
 import { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { TRANSFER_APP } from '../../harness/programs.ts'

@@ -3,7 +3,7 @@ import { once, setMaxListeners } from 'node:events'
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { WebSocket } from 'ws'
-import { deferred, messageOf, sleep, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { deferred, messageOf, sleep, systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import { BLOCK_BYTES, BLOCK_MS, blockOf, contentOf, sendSlowly } from '../../harness/blocks.ts'
 import { withDeadline } from '../../harness/deadline.ts'
 

@@ -1,5 +1,5 @@
 /** The acts of `muster prove scale`. */
-import { type Clock, sleep } from '../../../src/base/index.ts'
+import { type Clock, sleep } from '../../../src/base/tools/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { WORKERS } from '../../harness/scale-app-terms.ts'
 import type { ScaleTier } from '../../harness/scale-tier.ts'

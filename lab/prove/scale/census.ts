@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { parseStatistics, statRows } from '../../../src/haproxy/runtime/statistics.ts'
+import { parseStatistics, statRows } from '../../../src/balancer/haproxy/runtime/statistics.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 
 const ANSWER_MS_MAX = 10_000

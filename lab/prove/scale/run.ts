@@ -1,5 +1,5 @@
 /** `muster prove scale`: hosts share N replicas under load, while they fail and are maintained. */
-import { Scope, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { Scope, systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import { EXIT } from '../../../src/cli/output/exit.ts'
 import { printMessage } from '../../../src/cli/output/output.ts'
 import { withDeadline } from '../../harness/deadline.ts'

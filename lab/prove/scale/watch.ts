@@ -1,5 +1,5 @@
 /** Watches the number of replicas during an act, until it is right and stays so. */
-import { type Clock, messageOf, sleep } from '../../../src/base/index.ts'
+import { type Clock, messageOf, sleep } from '../../../src/base/tools/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import type { ScaleTier } from '../../harness/scale-tier.ts'
 import { type Change, changesIn, inTrafficOn, logOf } from './census.ts'

@@ -1,5 +1,5 @@
 /** One balancer. It runs the real `LocalBalancer`. The agent's loop, keepalived, HAProxy and the kernel are models. */
-import type { Clock, Random, Timer } from '../../../src/base/index.ts'
+import type { Clock, Random, Timer } from '../../../src/base/tools/index.ts'
 import {
   type AddressFacts,
   type Election,
@@ -8,7 +8,7 @@ import {
   type Report,
   type Wanted,
   withoutDurations,
-} from '../../../src/vip/index.ts'
+} from '../../../src/balancer/vip/index.ts'
 import { INTERVAL_MS, Vrrp } from './vrrp.ts'
 
 export const IP = '10.0.0.50'

@@ -1,6 +1,6 @@
 /** Balancers in one LAN, the ring that they see, and visitors with connections. */
-import { type Random, seededRandom } from '../../../src/base/index.ts'
-import type { Election, Report } from '../../../src/vip/index.ts'
+import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
+import type { Election, Report } from '../../../src/balancer/vip/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 import { Host, IP, type Lan } from './host.ts'
 

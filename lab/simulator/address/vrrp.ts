@@ -1,6 +1,6 @@
 /** A small model of one instance of keepalived: the state machine of RFC 5798, section 6.4, with unicast peers. */
-import type { Timer } from '../../../src/base/index.ts'
-import type { AddressFacts } from '../../../src/vip/index.ts'
+import type { Timer } from '../../../src/base/tools/index.ts'
+import type { AddressFacts } from '../../../src/balancer/vip/index.ts'
 
 export const INTERVAL_MS = 100
 

@@ -1,7 +1,7 @@
 import { closeSync, openSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { Command } from 'commander'
-import { messageOf } from '../../../src/base/index.ts'
+import { messageOf } from '../../../src/base/tools/index.ts'
 import { listOption, option } from '../../../src/cli/options/command-spec.ts'
 import { toChoice } from '../../../src/cli/options/to-choice.ts'
 import { toInteger } from '../../../src/cli/options/to-integer.ts'

@@ -1,4 +1,4 @@
-import { formatCount } from '../../../src/base/index.ts'
+import { formatCount } from '../../../src/base/tools/index.ts'
 import { EXIT } from '../../../src/cli/output/exit.ts'
 import { printMessage } from '../../../src/cli/output/output.ts'
 import type { Job, Results } from './jobs.ts'

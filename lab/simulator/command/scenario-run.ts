@@ -1,5 +1,5 @@
 import { closeSync, openSync, readSync } from 'node:fs'
-import { messageOf } from '../../../src/base/index.ts'
+import { messageOf } from '../../../src/base/tools/index.ts'
 import { formatOf, print, printJson } from '../../../src/cli/output/output.ts'
 import { UsageError } from '../../../src/cli/output/usage-error.ts'
 import type { ScenarioOptions } from './options.ts'

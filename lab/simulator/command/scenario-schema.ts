@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { parseDuration } from '../../../src/base/index.ts'
+import { parseDuration } from '../../../src/base/tools/index.ts'
 
 /**
  * The format of a scenario file, and of the flags for the same settings. The simulator's `USUAL`

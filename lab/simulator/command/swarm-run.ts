@@ -1,4 +1,4 @@
-import { systemRandom } from '../../../src/base/index.ts'
+import { systemRandom } from '../../../src/base/tools/index.ts'
 import { EXIT } from '../../../src/cli/output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../../../src/cli/output/output.ts'
 import { type Swarm, swarm } from '../index.ts'

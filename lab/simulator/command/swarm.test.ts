@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { systemRandom } from '../../../src/base/index.ts'
+import { systemRandom } from '../../../src/base/tools/index.ts'
 import { replayOf } from './options.ts'
 import { swarm } from '../index.ts'
 

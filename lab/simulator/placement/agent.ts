@@ -1,4 +1,4 @@
-import type { Timer } from '../../../src/base/index.ts'
+import type { Timer } from '../../../src/base/tools/index.ts'
 import {
   balancerViewIn,
   downTags,
@@ -12,10 +12,10 @@ import {
   Placement,
   readSavedPlacement,
   type World,
-} from '../../../src/placement/index.ts'
+} from '../../../src/replicas/placement/index.ts'
 import { emptyShare, type Peer, type Share } from '../../../src/cluster/tags/share.ts'
 import { BALANCER_ROLE } from '../../../src/cluster/tags/tags.ts'
-import type { Tags } from '../../../src/serf/index.ts'
+import type { Tags } from '../../../src/gossip/serf/index.ts'
 import type { SimulatedMember } from '../simulated-member.ts'
 import type { FleetPart, MachinePart, Service } from './parts.ts'
 import { HealthChecks } from './health-checks.ts'

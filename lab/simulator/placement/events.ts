@@ -1,5 +1,5 @@
 /** The things that happen to a fleet. Each event ends by itself, and leaves all machines running. */
-import { shuffle } from '../../../src/base/index.ts'
+import { shuffle } from '../../../src/base/tools/index.ts'
 import type { Fleet } from './fleet.ts'
 import type { Machine } from './machine.ts'
 

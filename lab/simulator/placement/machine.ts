@@ -1,4 +1,4 @@
-import type { Placement, SavedPlacement } from '../../../src/placement/index.ts'
+import type { Placement, SavedPlacement } from '../../../src/replicas/placement/index.ts'
 import { Agent } from './agent.ts'
 import type { FleetPart, MachinePart } from './parts.ts'
 import { Replicas } from './replicas.ts'

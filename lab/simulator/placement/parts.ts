@@ -1,8 +1,13 @@
 /** The settings of a fleet, and what its parts know of each other. */
-import type { Random } from '../../../src/base/index.ts'
-import type { Effect, Placement, Replica, SavedPlacement } from '../../../src/placement/index.ts'
+import type { Random } from '../../../src/base/tools/index.ts'
+import type {
+  Effect,
+  Placement,
+  Replica,
+  SavedPlacement,
+} from '../../../src/replicas/placement/index.ts'
 import type { Peer, Share } from '../../../src/cluster/tags/share.ts'
-import type { SerfMember } from '../../../src/serf/index.ts'
+import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import type { SimulatedRing } from '../simulated-ring.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 

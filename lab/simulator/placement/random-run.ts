@@ -1,5 +1,5 @@
 /** One random run: a storm of overlapping events, then planned events one by one. */
-import { HOST_REPLICAS_MAX, type Random, seededRandom } from '../../../src/base/index.ts'
+import { HOST_REPLICAS_MAX, type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import { Director, EVENTS, type EventName } from './events.ts'
 import { Fleet } from './fleet.ts'
 import type { FleetConfig, Service } from './parts.ts'

@@ -1,4 +1,4 @@
-import type { Replica } from '../../../src/placement/index.ts'
+import type { Replica } from '../../../src/replicas/placement/index.ts'
 import type { FleetPart, MachinePart } from './parts.ts'
 
 interface Instance {

@@ -1,5 +1,5 @@
-import { sumOf } from '../../../src/base/index.ts'
-import { ScalingRule } from '../../../src/scaling/rule.ts'
+import { sumOf } from '../../../src/base/tools/index.ts'
+import { ScalingRule } from '../../../src/replicas/autoscaler/rule.ts'
 import { sum } from '../statistics.ts'
 import { type Application, type Counts, LIMITS, type Scaler } from './site.ts'
 

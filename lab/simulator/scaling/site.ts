@@ -2,7 +2,7 @@
  * A site in virtual time: single requests, two balancers, and replicas with a queue each.
  * Requests come as a Poisson process. Each balancer does `leastconn` on its own requests.
  */
-import { type Random, seededRandom } from '../../../src/base/index.ts'
+import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import { sum } from '../statistics.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 import type { Trace } from './trace.ts'

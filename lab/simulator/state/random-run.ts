@@ -1,6 +1,6 @@
 /** Writes to the shared state on random nodes, during random faults. Then it checks that all nodes agree. */
 import { isDeepStrictEqual } from 'node:util'
-import { seededRandom } from '../../../src/base/index.ts'
+import { seededRandom } from '../../../src/base/tools/index.ts'
 import { type StateNode, StateRing } from './ring.ts'
 
 const STEPS = 60

@@ -1,10 +1,10 @@
 /** Runs the real `SharedState` of many nodes in virtual time. Gossip, requests and disks are models with faults. */
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
-import { type Clock, type Random, Scope, silentLog, sleep } from '../../../src/base/index.ts'
+import { type Clock, type Random, Scope, silentLog, sleep } from '../../../src/base/tools/index.ts'
 import { collectReplies, type PeerRequests } from '../../../src/cluster/peers/index.ts'
 import { type SavedState, SharedState, type Table } from '../../../src/cluster/state/index.ts'
-import type { SerfMember } from '../../../src/serf/index.ts'
+import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 
 const GOSSIP_MS_MAX = 800

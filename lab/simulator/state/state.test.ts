@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import * as z from 'zod'
-import { seededRandom } from '../../../src/base/index.ts'
+import { seededRandom } from '../../../src/base/tools/index.ts'
 import { runSharedState } from './random-run.ts'
 import { type StateNode, StateRing } from './ring.ts'
 

@@ -1,4 +1,4 @@
-import { PROFILES } from '../../../src/memberlist/index.ts'
+import { PROFILES } from '../../../src/gossip/memberlist/index.ts'
 import type { Cost, Spread, SpreadKind } from '../report.ts'
 import { SimulatedRing } from '../simulated-ring.ts'
 import type { Core } from '../swarm.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Status } from '../../../src/api/index.ts'
+import type { Status } from '../../../src/cluster/api/index.ts'
 import { objectionTo, objectionToPager, type Request, type Truth } from './compare.ts'
 
 /** All requests of lb-1 fail from second 100 to 130. Its agent does not run from 200 to 230. */

@@ -1,5 +1,5 @@
 /** Compares what the balancers have said with the ledger of the load. Pure. Times are wall clock times in ms. */
-import { summaryLine, type Summary } from '../../../src/api/index.ts'
+import { summaryLine, type Summary } from '../../../src/cluster/api/index.ts'
 
 export const BACKUP = 'fallback'
 

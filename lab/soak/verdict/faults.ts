@@ -1,5 +1,5 @@
 /** The faults of the status check. */
-import type { Random } from '../../../src/base/index.ts'
+import type { Random } from '../../../src/base/tools/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import type { Fault } from '../faults.ts'
 import { BACKUP } from './compare.ts'

@@ -1,6 +1,6 @@
 /** `npm run soak -- --verdict`: random faults on a site under load. Each second, the summary must agree with the load's ledger. */
-import { summaryLine } from '../../../src/api/index.ts'
-import { groupBy, messageOf, seededRandom, sleep, systemClock } from '../../../src/base/index.ts'
+import { summaryLine } from '../../../src/cluster/api/index.ts'
+import { groupBy, messageOf, seededRandom, sleep, systemClock } from '../../../src/base/tools/index.ts'
 import { ledgerText, objectionTo, objectionToPager, type Span, type Statement } from './compare.ts'
 import { drawFaults } from './faults.ts'
 import { Site } from './site.ts'

@@ -4,8 +4,8 @@
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { apiRequest, type Summary } from '../../../src/api/index.ts'
-import { systemClock, systemRandom } from '../../../src/base/index.ts'
+import { apiRequest, type Summary } from '../../../src/cluster/api/index.ts'
+import { systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import { AddressTier } from '../../harness/address-tier.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
 import { linesOf } from '../../harness/tier.ts'

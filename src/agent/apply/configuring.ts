@@ -1,23 +1,23 @@
-import type { Certificates } from '../../acme/index.ts'
+import type { Certificates } from '../../balancer/acme/index.ts'
 import {
   type ApplyReport,
   type GenerationReport,
   type HealthReport,
   type PlanReport,
   RefusedError,
-} from '../../api/index.ts'
-import { hasCode, JobQueue, messageOf, MusterError } from '../../base/index.ts'
-import { type RaisedAlert, reasonFields } from '../../diagnostics/index.ts'
-import type { Order, Preview, Receipt } from '../../haproxy/index.ts'
-import { type BalancerProblem, toBalancerProblem } from '../../haproxy/sentences.ts'
-import type { Journal } from '../../journal/index.ts'
+} from '../../cluster/api/index.ts'
+import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/index.ts'
+import { type RaisedAlert, reasonFields } from '../../operator/diagnostics/index.ts'
+import type { Order, Preview, Receipt } from '../../balancer/haproxy/index.ts'
+import { type BalancerProblem, toBalancerProblem } from '../../balancer/haproxy/sentences.ts'
+import type { Journal } from '../../base/journal/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import { type AgentConfig, ConfigError, settingChanges, withoutDefaults } from '../../config/index.ts'
-import type { NodeTags } from '../../announce/index.ts'
-import { type EventHandlers, parseHandler } from '../../handlers/index.ts'
-import { type Overrides, scaledNamesIn } from '../../scaling/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import { type EventHandlers, parseHandler } from '../../gossip/handlers/index.ts'
+import { type Overrides, scaledNamesIn } from '../../replicas/autoscaler/index.ts'
 import type { HostServices } from '../services/services.ts'
 import type { Generations } from './generations.ts'
 import { keyAlerts, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'

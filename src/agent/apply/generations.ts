@@ -1,4 +1,4 @@
-import { type Clock, type Log, messageOf, MusterError } from '../../base/index.ts'
+import { type Clock, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
 import type { BalancerSettings } from '../../config/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import { GenerationFiles } from './drivers/generation-files.ts'

@@ -1,5 +1,5 @@
 import type { AgentConfig } from '../../config/index.ts'
-import type { RaisedAlert } from '../../diagnostics/index.ts'
+import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 
 type Tags = Readonly<Record<string, string>>
 

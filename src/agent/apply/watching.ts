@@ -1,4 +1,4 @@
-import { type Deps, type Log, messageOf, type Scope, sleep } from '../../base/index.ts'
+import { type Deps, type Log, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import type { Configuring } from './configuring.ts'
 import { type FileVersions, readVersions } from './drivers/file-versions.ts'

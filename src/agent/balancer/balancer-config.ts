@@ -1,7 +1,7 @@
 /** Translates the agent's configuration for the module `haproxy`, and checks it before the start. */
-import { CertificateFiles } from '../../acme/index.ts'
-import { type Deps, formatAddress } from '../../base/index.ts'
-import type { BalancerConfig } from '../../haproxy/index.ts'
+import { CertificateFiles } from '../../balancer/acme/index.ts'
+import { type Deps, formatAddress } from '../../base/tools/index.ts'
+import type { BalancerConfig } from '../../balancer/haproxy/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
 
@@ -59,7 +59,7 @@ export async function writePlaceholders(
 export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'random'>): Promise<void> {
   const { balancer: settings, cluster } = config
   if (settings === undefined) return
-  const { assertStartable, BindError } = await import('../../haproxy/index.ts')
+  const { assertStartable, BindError } = await import('../../balancer/haproxy/index.ts')
   await writePlaceholders(config, settings, deps.log)
   try {
     await assertStartable(balancerConfigOf(config, { settings }, cluster.bind.ip), deps)

@@ -1,4 +1,4 @@
-import type { ReportProvider } from '../../api/index.ts'
+import type { ReportProvider } from '../../cluster/api/index.ts'
 import {
   componentLog,
   type Deps,
@@ -6,8 +6,8 @@ import {
   hideSecrets,
   Listeners,
   type Scope,
-} from '../../base/index.ts'
-import { logWithSentences, type RaisedAlert } from '../../diagnostics/index.ts'
+} from '../../base/tools/index.ts'
+import { logWithSentences, type RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type {
   Balancer,
   BalancerConfig,
@@ -18,22 +18,22 @@ import type {
   Receipt,
   ServerStatistics,
   ServerStatus,
-} from '../../haproxy/index.ts'
-import type { Journal } from '../../journal/index.ts'
-import { toNamedServer } from '../../pool/index.ts'
-import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../routes/index.ts'
-import type { Engine } from '../../serf/index.ts'
-import type { Supervisor } from '../../supervisor/index.ts'
+} from '../../balancer/haproxy/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import { toNamedServer } from '../../balancer/pool/index.ts'
+import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
-import type { ProviderSettings } from '../../providers/schema.ts'
-import { BalancerDrains, type BalancerForDrains } from '../../drain/index.ts'
+import type { ProviderSettings } from '../../balancer/providers/schema.ts'
+import { BalancerDrains, type BalancerForDrains } from '../../balancer/drain/index.ts'
 import { concurrenciesIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
-import type { DockerProvider, Providers } from '../../providers/index.ts'
+import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import type { JournalWriter } from '../journal/journal-writer.ts'
-import { AccessLogReader, Metrics } from '../../metrics/index.ts'
+import { AccessLogReader, Metrics } from '../../balancer/metrics/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
@@ -276,7 +276,7 @@ export async function startBalancing(
   scope: Scope,
   signal?: AbortSignal,
 ): Promise<Balancing> {
-  const haproxy = await import('../../haproxy/index.ts')
+  const haproxy = await import('../../balancer/haproxy/index.ts')
   const { clock, serf, supervisor, journalWriter, providers, docker } = deps
   const log = logWithSentences(componentLog(deps.log, 'balancer'))
   const routes = new LabelRoutes(initial.settings, {

@@ -1,7 +1,7 @@
-import { toSentence } from '../../diagnostics/index.ts'
-import type { HaproxyProcess } from '../../haproxy/index.ts'
-import { makeServiceSpec, type Supervisor } from '../../supervisor/index.ts'
-import { ACCESS_LOG } from '../../logs/index.ts'
+import { toSentence } from '../../operator/diagnostics/index.ts'
+import type { HaproxyProcess } from '../../balancer/haproxy/index.ts'
+import { makeServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
+import { ACCESS_LOG } from '../../host/logs/index.ts'
 
 /** Room for about half a million requests. */
 const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20

@@ -1,6 +1,6 @@
-import { formatAddress, MusterError, sumOf } from '../../base/index.ts'
-import type { Balancer, CountRequests } from '../../haproxy/index.ts'
-import { poolOf } from '../../pool/index.ts'
+import { formatAddress, MusterError, sumOf } from '../../base/tools/index.ts'
+import type { Balancer, CountRequests } from '../../balancer/haproxy/index.ts'
+import { poolOf } from '../../balancer/pool/index.ts'
 
 /**
  * Asks HAProxy for the open requests of all servers.

@@ -1,11 +1,11 @@
 /** Shares the stick tables with the other balancers, through the agents' port (docs/decisions/0032). */
 import type { Duplex } from 'node:stream'
-import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/index.ts'
+import { backoffMs, type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import type { BalancerStreams } from '../../cluster/peers/index.ts'
 import { otherBalancers } from '../../cluster/tags/index.ts'
-import type { RaisedAlert } from '../../diagnostics/index.ts'
-import type { Balancer, TableLink } from '../../haproxy/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
+import type { Balancer, TableLink } from '../../balancer/haproxy/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 
 interface StickTablesDeps {
   readonly clock: Clock

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { systemClock } from '../../base/index.ts'
-import { toSentence } from '../../diagnostics/index.ts'
+import { systemClock } from '../../base/tools/index.ts'
+import { toSentence } from '../../operator/diagnostics/index.ts'
 import { certificateAlerts } from './report.ts'
 
 test('a single balancer says that it will lose certificates that are only in memory', () => {

@@ -1,12 +1,12 @@
 /** Describes the certificates of this balancer, for `muster status`, `why` and `doctor`. */
 import { join } from 'node:path'
-import type { Certificates, CertificateStatus } from '../../acme/index.ts'
-import type { CertificateAlert, CertificateMessage } from '../../acme/sentences.ts'
-import type { CertificateReport } from '../../api/index.ts'
-import { type Clock, temporaryStorageOf } from '../../base/index.ts'
-import { reasonFields } from '../../diagnostics/index.ts'
-import type { Balancer } from '../../haproxy/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import type { Certificates, CertificateStatus } from '../../balancer/acme/index.ts'
+import type { CertificateAlert, CertificateMessage } from '../../balancer/acme/sentences.ts'
+import type { CertificateReport } from '../../cluster/api/index.ts'
+import { type Clock, temporaryStorageOf } from '../../base/tools/index.ts'
+import { reasonFields } from '../../operator/diagnostics/index.ts'
+import type { Balancer } from '../../balancer/haproxy/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import { otherBalancers } from '../../cluster/tags/index.ts'
 
 interface ReportDeps {

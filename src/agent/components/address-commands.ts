@@ -1,5 +1,5 @@
-import { addressCommands } from '../../drain/index.ts'
-import type { SharedAddresses } from '../../vip/index.ts'
+import { addressCommands } from '../../balancer/drain/index.ts'
+import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**

@@ -1,10 +1,10 @@
 import * as z from 'zod'
 import { join } from 'node:path'
-import { componentLog, messageOf, MusterError } from '../../base/index.ts'
+import { componentLog, messageOf, MusterError } from '../../base/tools/index.ts'
 import type { Call } from '../../cluster/peers/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
-import { toSentence } from '../../diagnostics/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import { toSentence } from '../../operator/diagnostics/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import {
   type AddressProblem,
   GOSSIP_CLAIM_EVERY_MS,
@@ -12,8 +12,8 @@ import {
   releaseLeftovers,
   type SharedAddresses,
   Sharing,
-} from '../../vip/index.ts'
-import type { AddressMessage } from '../../vip/sentences.ts'
+} from '../../balancer/vip/index.ts'
+import type { AddressMessage } from '../../balancer/vip/sentences.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
@@ -49,7 +49,7 @@ export async function shareAddresses(
     await releaseLeftovers(directory, { clock, supervisor, haproxySocket: '' })
     return undefined
   }
-  const haproxy = await import('../../haproxy/index.ts')
+  const haproxy = await import('../../balancer/haproxy/index.ts')
   const log = componentLog(node.log, 'address')
   const sockets = haproxy.socketPaths({ runDir: config.run_dir })
   const wantsToJoin = config.cluster.join.length > 0 || config.cluster.discover !== undefined

@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import type { Certificates } from '../../acme/index.ts'
-import type { CertificateMessage } from '../../acme/sentences.ts'
-import { componentLog } from '../../base/index.ts'
-import type { DockerProvider, Providers } from '../../providers/index.ts'
+import type { Certificates } from '../../balancer/acme/index.ts'
+import type { CertificateMessage } from '../../balancer/acme/sentences.ts'
+import { componentLog } from '../../base/tools/index.ts'
+import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { Generations } from '../apply/generations.ts'
 import { checkBalancing } from '../balancer/balancer-config.ts'
@@ -75,7 +75,7 @@ export async function shareStickTables(
   balancing: Balancing | undefined,
 ): Promise<StickTables | undefined> {
   if (balancing === undefined) return undefined
-  const { LINKS_MAX, linkTables, socketPaths } = await import('../../haproxy/index.ts')
+  const { LINKS_MAX, linkTables, socketPaths } = await import('../../balancer/haproxy/index.ts')
   const socketPath = socketPaths({ runDir: config.run_dir }).peers
   const tables = new StickTables({
     clock,

@@ -1,6 +1,6 @@
 import { type AgentConfig, saveLastGood } from '../../config/index.ts'
-import type { EventHandlers } from '../../handlers/index.ts'
-import type { Overrides } from '../../scaling/index.ts'
+import type { EventHandlers } from '../../gossip/handlers/index.ts'
+import type { Overrides } from '../../replicas/autoscaler/index.ts'
 import { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'
 import type { BalancerParts } from './balancer.ts'

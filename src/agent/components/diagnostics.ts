@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { metricsText } from '../../api/server.ts'
-import type { ReportedDeploys } from '../../deploy/index.ts'
+import { metricsText } from '../../cluster/api/server.ts'
+import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
 import {
   answerFacts,
   askForSummary,
@@ -11,12 +11,12 @@ import {
   SinkWatch,
   type Sources,
   whyReport,
-} from '../../diagnostics/index.ts'
-import { askForAddresses, type OperatorDrains } from '../../drain/index.ts'
-import { containerSites } from '../../routes/index.ts'
-import { type Overview, requireReplicas } from '../../scaling/index.ts'
-import type { ContainerWatcher } from '../../providers/index.ts'
-import type { SharedAddresses } from '../../vip/index.ts'
+} from '../../operator/diagnostics/index.ts'
+import { askForAddresses, type OperatorDrains } from '../../balancer/drain/index.ts'
+import { containerSites } from '../../balancer/routes/index.ts'
+import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
+import type { ContainerWatcher } from '../../balancer/providers/index.ts'
+import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import { historyOf } from '../journal/journal-api.ts'
 import { statusOf } from '../status.ts'

@@ -1,5 +1,5 @@
-import { componentLog } from '../../base/index.ts'
-import type { SharedAddresses } from '../../vip/index.ts'
+import { componentLog } from '../../base/tools/index.ts'
+import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
@@ -10,7 +10,7 @@ export async function callFailoverHook(
 ): Promise<void> {
   const { balancing, addresses } = parts
   if (balancing === undefined || addresses === undefined) return
-  const { FailoverHook } = await import('../../vip/index.ts')
+  const { FailoverHook } = await import('../../balancer/vip/index.ts')
   const command = () => balancing.settings().failover.hook
   const hook = new FailoverHook({ clock, log: componentLog(log, 'vip'), node, addresses, command })
   scope.defer(() => hook.stop())

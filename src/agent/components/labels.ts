@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { StateFile } from '../../base/index.ts'
-import type { NodeTags } from '../../announce/index.ts'
+import { StateFile } from '../../base/tools/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
 import {
   type ContainerWatcher,
   DockerProvider,
@@ -8,8 +8,8 @@ import {
   OtherHosts,
   routeAlerts,
   watchContainers,
-} from '../../providers/index.ts'
-import { RouteClaims, SavedRoutes } from '../../routes/index.ts'
+} from '../../balancer/providers/index.ts'
+import { RouteClaims, SavedRoutes } from '../../balancer/routes/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'

@@ -1,5 +1,5 @@
-import { RefusedError } from '../../api/index.ts'
-import { isMainOfContainer } from '../../base/index.ts'
+import { RefusedError } from '../../cluster/api/index.ts'
+import { isMainOfContainer } from '../../base/tools/index.ts'
 import { Agent } from '../agent.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { HostServices } from '../services/services.ts'

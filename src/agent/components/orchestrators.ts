@@ -1,12 +1,12 @@
 import { join } from 'node:path'
-import { componentLog } from '../../base/index.ts'
-import type { Providers } from '../../providers/index.ts'
+import { componentLog } from '../../base/tools/index.ts'
+import type { Providers } from '../../balancer/providers/index.ts'
 import {
   commandOrchestrator,
   Orchestration,
   type Overrides,
   type Scaling,
-} from '../../scaling/index.ts'
+} from '../../replicas/autoscaler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NewNode } from './gossip.ts'
 

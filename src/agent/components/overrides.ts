@@ -5,9 +5,9 @@ import {
   type Scaling,
   scaleCommands,
   scaledNamesIn,
-} from '../../scaling/index.ts'
+} from '../../replicas/autoscaler/index.ts'
 import { hostsOf } from '../../cluster/tags/index.ts'
-import { CompleteDeploys, type Scheduler } from '../../scheduler/index.ts'
+import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Keeps the numbers that operators have set with `muster scale`. */

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { componentLog } from '../../base/index.ts'
+import { componentLog } from '../../base/tools/index.ts'
 import { type AgentConfig, distrustOf, systemWorld } from '../../config/index.ts'
 import {
   GossipProvider,
@@ -7,8 +7,8 @@ import {
   Providers,
   type RegistryAccess,
   STARTERS,
-} from '../../providers/index.ts'
-import { CompleteDeploys } from '../../scheduler/index.ts'
+} from '../../balancer/providers/index.ts'
+import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**

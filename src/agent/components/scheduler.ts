@@ -1,6 +1,11 @@
 import { join } from 'node:path'
-import type { Overrides } from '../../scaling/index.ts'
-import { announceLosses, answerHosts, replaceOutliers, Scheduler } from '../../scheduler/index.ts'
+import type { Overrides } from '../../replicas/autoscaler/index.ts'
+import {
+  announceLosses,
+  answerHosts,
+  replaceOutliers,
+  Scheduler,
+} from '../../replicas/scheduler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { readMemory } from '../drivers/usage.ts'
 import { HostMeter } from '../services/host-meter.ts'

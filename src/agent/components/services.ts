@@ -1,17 +1,17 @@
 import { join } from 'node:path'
-import { assert } from '../../base/index.ts'
-import { type Hosts, type ReportedDeploys, startDeploys } from '../../deploy/index.ts'
-import { drainCommands, OperatorDrains } from '../../drain/index.ts'
-import type { ContainerWatcher } from '../../providers/index.ts'
-import { CompleteDeploys, type Scheduler } from '../../scheduler/index.ts'
+import { assert } from '../../base/tools/index.ts'
+import { type Hosts, type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
+import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
+import type { ContainerWatcher } from '../../balancer/providers/index.ts'
+import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
 import {
   KILL_REPORTED_MS,
   KilledStops,
   type ServiceReason,
   type ServiceStatus,
   watchMemoryLimits,
-} from '../../supervisor/index.ts'
-import type { SharedAddresses } from '../../vip/index.ts'
+} from '../../host/supervisor/index.ts'
+import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
@@ -19,7 +19,7 @@ import { logsOf } from '../services/logs.ts'
 import { HostServices, replaceOutdated } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
-import type { Overrides } from '../../scaling/index.ts'
+import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
 const KILL_RECORDS_MAX = 1_000
 

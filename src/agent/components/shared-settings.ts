@@ -1,6 +1,6 @@
 import { otherBalancers } from '../../cluster/tags/index.ts'
 import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
-import type { RaisedAlert } from '../../diagnostics/index.ts'
+import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
 import type { Generations } from '../apply/generations.ts'
 import type { NodeContext } from './context.ts'

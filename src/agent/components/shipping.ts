@@ -1,4 +1,4 @@
-import { componentLog, isMainOfContainer } from '../../base/index.ts'
+import { componentLog, isMainOfContainer } from '../../base/tools/index.ts'
 import { type AgentConfig, type BalancerSettings, facilityNumber } from '../../config/index.ts'
 import {
   type HostLogs,
@@ -7,7 +7,7 @@ import {
   type Shipper,
   type ShippingSettings,
   type SinkStatus,
-} from '../../logs/index.ts'
+} from '../../host/logs/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { hostLogsOf } from '../services/logs.ts'

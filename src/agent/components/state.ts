@@ -1,6 +1,6 @@
 import { join } from 'node:path'
-import { componentLog, StateFile } from '../../base/index.ts'
-import type { NodeTags } from '../../announce/index.ts'
+import { componentLog, StateFile } from '../../base/tools/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
 import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import type { NodeContext } from './context.ts'
 

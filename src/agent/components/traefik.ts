@@ -1,9 +1,9 @@
-import { componentLog } from '../../base/index.ts'
+import { componentLog } from '../../base/tools/index.ts'
 import { sharesIn } from '../../cluster/tags/index.ts'
-import { Drains, TRAEFIK_CALL } from '../../drain/index.ts'
-import { appliesTo, type WantedServer } from '../../pool/index.ts'
-import { GossipProvider, loadTraefikFeed } from '../../providers/index.ts'
-import { CompleteDeploys } from '../../scheduler/index.ts'
+import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
+import { appliesTo, type WantedServer } from '../../balancer/pool/index.ts'
+import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
+import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
 /** Serves the ring's servers to Traefik, and tells stopping services whether Traefik still has them. */

@@ -1,7 +1,7 @@
 /** Finds the version of the program in a folder, from the files that deploy tools leave there. */
 import { lstat, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
-import { readRegularFile } from '../../base/index.ts'
+import { readRegularFile } from '../../base/tools/index.ts'
 
 const FILE_BYTES_MAX = 256 * 1024
 const NUMBER = /^v?\d{1,9}(?:\.\d{1,9}){1,3}(?:[-+][\w.+-]{1,20})?$/

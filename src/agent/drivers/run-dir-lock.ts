@@ -7,7 +7,7 @@ import {
   messageOf,
   MusterError,
   waitForLock,
-} from '../../base/index.ts'
+} from '../../base/tools/index.ts'
 
 /** A directory of the agent cannot be used. Nothing was started. */
 class RunDirError extends MusterError {

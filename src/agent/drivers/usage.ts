@@ -3,8 +3,8 @@ import { readFileSync, readlinkSync, statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
 import { cpus, freemem, totalmem, uptime } from 'node:os'
 import { setImmediate } from 'node:timers/promises'
-import type { HostReport } from '../../api/index.ts'
-import { processIds } from '../../base/index.ts'
+import type { HostReport } from '../../cluster/api/index.ts'
+import { processIds } from '../../base/tools/index.ts'
 
 export interface ProcessUsage {
   readonly pid: number

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { SerfEvent } from '../../serf/index.ts'
+import type { SerfEvent } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { EventLog } from './event-log.ts'
 

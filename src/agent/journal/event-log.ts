@@ -1,6 +1,6 @@
-import type { EventPage, EventReport } from '../../api/index.ts'
-import { type Clock, formatAddress } from '../../base/index.ts'
-import type { SerfEvent, SerfMember } from '../../serf/index.ts'
+import type { EventPage, EventReport } from '../../cluster/api/index.ts'
+import { type Clock, formatAddress } from '../../base/tools/index.ts'
+import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import { isOwnQuery } from '../../cluster/peers/index.ts'
 
 /** Enough for a day if few members change. */

@@ -1,6 +1,6 @@
-import type { HistoryPage, HistoryPools, RequestOf, Summary } from '../../api/index.ts'
-import type { Journal, JournalQuery, PoolServer } from '../../journal/index.ts'
-import { matchesName, resolveServer, toNamedServer } from '../../pool/index.ts'
+import type { HistoryPage, HistoryPools, RequestOf, Summary } from '../../cluster/api/index.ts'
+import type { Journal, JournalQuery, PoolServer } from '../../base/journal/index.ts'
+import { matchesName, resolveServer, toNamedServer } from '../../balancer/pool/index.ts'
 
 /** The latest time that `toISOString` accepts. */
 const TIME_MS_MAX = 8.64e15

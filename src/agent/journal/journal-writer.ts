@@ -7,9 +7,9 @@ import {
   type Log,
   type Scope,
   VERSION,
-} from '../../base/index.ts'
+} from '../../base/tools/index.ts'
 import { withoutScaleTags } from '../../cluster/tags/index.ts'
-import { reasonFields, toSentence } from '../../diagnostics/index.ts'
+import { reasonFields, toSentence } from '../../operator/diagnostics/index.ts'
 import {
   type AgentEntry,
   type Journal,
@@ -19,11 +19,11 @@ import {
   type ReceiptChange,
   type RecordedMember,
   type RecordedReceipt,
-} from '../../journal/index.ts'
-import type { DetectionChange, Reason } from '../../pool/index.ts'
-import type { BalancerStatus, CheckChange, ServerStatus } from '../../haproxy/index.ts'
-import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../serf/index.ts'
-import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
+} from '../../base/journal/index.ts'
+import type { DetectionChange, Reason } from '../../balancer/pool/index.ts'
+import type { BalancerStatus, CheckChange, ServerStatus } from '../../balancer/haproxy/index.ts'
+import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../gossip/serf/index.ts'
+import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 
 interface WriterDeps {
   readonly clock: Clock

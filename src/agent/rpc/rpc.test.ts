@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { silentLog } from '../../base/index.ts'
-import type { CommandEntry } from '../../journal/index.ts'
-import type { Serf } from '../../serf/index.ts'
+import { silentLog } from '../../base/tools/index.ts'
+import type { CommandEntry } from '../../base/journal/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { rpcBackend } from './rpc.ts'
 

@@ -1,5 +1,5 @@
 /** Offers Serf's RPC: on a unix socket for Muster's commands and, if asked, on TCP for Serf's. */
-import { rpcSocketOf } from '../../api/index.ts'
+import { rpcSocketOf } from '../../cluster/api/index.ts'
 import {
   type Clock,
   componentLog,
@@ -7,19 +7,19 @@ import {
   type Log,
   messageOf,
   type Scope,
-} from '../../base/index.ts'
-import type { RaisedAlert } from '../../diagnostics/index.ts'
-import { parseHandler } from '../../handlers/index.ts'
-import type { Journal } from '../../journal/index.ts'
+} from '../../base/tools/index.ts'
+import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
+import { parseHandler } from '../../gossip/handlers/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
 import {
   coalesceEvents,
   type RpcBackend,
   type RpcLogSource,
   type Serf,
   startRpcServer,
-} from '../../serf/index.ts'
+} from '../../gossip/serf/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { NodeTags } from '../../announce/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
 /** Serf's command `monitor` shows the `lines`. */

@@ -1,7 +1,7 @@
-import type { HostReport } from '../../api/index.ts'
-import { type Clock, groupBy, sleep } from '../../base/index.ts'
-import type { ServiceStatus, Supervisor } from '../../supervisor/index.ts'
-import type { ContainerWatcher } from '../../providers/index.ts'
+import type { HostReport } from '../../cluster/api/index.ts'
+import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
+import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
+import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import { findVersion } from '../drivers/release-version.ts'
 import {
   directoryOf,

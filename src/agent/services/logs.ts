@@ -5,11 +5,11 @@ import {
   type LogPage,
   NotFoundError,
   type RequestOf,
-} from '../../api/index.ts'
-import { type Clock, sleep } from '../../base/index.ts'
-import type { AccessRecord, Balancer } from '../../haproxy/index.ts'
-import { replicaNumber, type Supervisor } from '../../supervisor/index.ts'
-import { ACCESS_LOG, type HostLogs, serviceOf } from '../../logs/index.ts'
+} from '../../cluster/api/index.ts'
+import { type Clock, sleep } from '../../base/tools/index.ts'
+import type { AccessRecord, Balancer } from '../../balancer/haproxy/index.ts'
+import { replicaNumber, type Supervisor } from '../../host/supervisor/index.ts'
+import { ACCESS_LOG, type HostLogs, serviceOf } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor

@@ -4,13 +4,18 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
 import type * as z from 'zod'
-import { type Log, seededRandom, systemClock } from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
-import { type ServiceSpec, specOf, startSupervisor, type Supervisor } from '../../supervisor/index.ts'
-import { service as schema } from '../../supervisor/schema.ts'
-import { POOL_CALL, SERVICE_CALL } from '../../drain/queries.ts'
-import { NodeTags } from '../../announce/node-tags.ts'
-import type { Journal } from '../../journal/index.ts'
+import { type Log, seededRandom, systemClock } from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import {
+  type ServiceSpec,
+  specOf,
+  startSupervisor,
+  type Supervisor,
+} from '../../host/supervisor/index.ts'
+import { service as schema } from '../../host/supervisor/schema.ts'
+import { POOL_CALL, SERVICE_CALL } from '../../balancer/drain/queries.ts'
+import { NodeTags } from '../../host/announce/node-tags.ts'
+import type { Journal } from '../../base/journal/index.ts'
 import { HostServices } from './services.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 

@@ -1,10 +1,15 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { NotFoundError, type PlanReport, type RequestOf, type RolloutReport } from '../../api/index.ts'
-import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/index.ts'
-import { logWithSentences, type RaisedAlert, toSentence } from '../../diagnostics/index.ts'
-import type { Journal } from '../../journal/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import {
+  NotFoundError,
+  type PlanReport,
+  type RequestOf,
+  type RolloutReport,
+} from '../../cluster/api/index.ts'
+import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
+import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
   replicaNumber,
@@ -13,22 +18,22 @@ import {
   startsFirst,
   startSupervisor,
   type Supervisor,
-} from '../../supervisor/index.ts'
+} from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { LeavingServices } from '../../drain/index.ts'
-import { assertTagsFit, type NodeTags, untilStarted } from '../../announce/index.ts'
+import { LeavingServices } from '../../balancer/drain/index.ts'
+import { assertTagsFit, type NodeTags, untilStarted } from '../../host/announce/index.ts'
 import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
-import type { KeptLines } from '../../logs/index.ts'
+import type { KeptLines } from '../../host/logs/index.ts'
 import {
   envFileChanges,
   rolloutOf,
   ScaledRestarts,
   Trial,
   withCurrentEnvFiles,
-} from '../../deploy/index.ts'
-import type { Scheduler } from '../../scheduler/index.ts'
-import type { Overrides } from '../../scaling/index.ts'
+} from '../../replicas/deploy/index.ts'
+import type { Scheduler } from '../../replicas/scheduler/index.ts'
+import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
 /** Aborts the agent's start, and tells what happens to the services that have started. */
 export interface StartupAbort {

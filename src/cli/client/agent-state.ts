@@ -1,4 +1,4 @@
-import { ApiResponseError } from '../../api/index.ts'
+import { ApiResponseError } from '../../cluster/api/index.ts'
 
 /** True for the error with which an agent answers while it starts. */
 export function isAgentStarting(failure: unknown): boolean {

@@ -1,4 +1,4 @@
-import type { MemberReport } from '../../api/index.ts'
+import type { MemberReport } from '../../cluster/api/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 
 /** Returns the names of the balancers that are alive. */

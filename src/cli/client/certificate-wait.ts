@@ -1,5 +1,5 @@
-import { apiRequest, type CertificateReport } from '../../api/index.ts'
-import { poll } from '../../base/index.ts'
+import { apiRequest, type CertificateReport } from '../../cluster/api/index.ts'
+import { poll } from '../../base/tools/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 

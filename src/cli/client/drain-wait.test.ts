@@ -4,8 +4,8 @@ import {
   ApiResponseError,
   type DrainList,
   type DrainReport,
-} from '../../api/index.ts'
-import { systemClock } from '../../base/index.ts'
+} from '../../cluster/api/index.ts'
+import { systemClock } from '../../base/tools/index.ts'
 import { drainExitCode, waitForDrain } from './drain-wait.ts'
 
 const lb = { name: 'lb-1', sessions: 1, bound: false, open: false, confirmed: true }

@@ -1,6 +1,6 @@
-import { apiRequest } from '../../api/index.ts'
-import { poll } from '../../base/index.ts'
-import { connectionsText } from '../../vip/sentences.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
+import { poll } from '../../base/tools/index.ts'
+import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 

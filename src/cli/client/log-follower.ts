@@ -1,5 +1,5 @@
-import { AgentUnreachableError, apiRequest, NotFoundError } from '../../api/index.ts'
-import { sleep, systemClock } from '../../base/index.ts'
+import { AgentUnreachableError, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
+import { sleep, systemClock } from '../../base/tools/index.ts'
 import type { LogPrinter } from './log-printer.ts'
 import type { LogSource } from './log-source.ts'
 import { printMessage } from '../output/output.ts'

@@ -1,4 +1,4 @@
-import { systemClock, type Timer } from '../../base/index.ts'
+import { systemClock, type Timer } from '../../base/tools/index.ts'
 import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
 import { print } from '../output/output.ts'

@@ -3,7 +3,7 @@ import {
   apiRequest,
   type ClientRequestOf,
   type LogLineReport,
-} from '../../api/index.ts'
+} from '../../cluster/api/index.ts'
 
 export interface HostLine extends LogLineReport {
   /** Undefined without `--everywhere`. */

@@ -1,6 +1,6 @@
-import { type AddressMoved, apiRequest } from '../../api/index.ts'
-import { messageOf, poll, systemClock } from '../../base/index.ts'
-import { connectionsText } from '../../vip/sentences.ts'
+import { type AddressMoved, apiRequest } from '../../cluster/api/index.ts'
+import { messageOf, poll, systemClock } from '../../base/tools/index.ts'
+import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 

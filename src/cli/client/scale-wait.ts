@@ -1,5 +1,10 @@
-import { AgentUnreachableError, apiRequest, NotFoundError, type ScaleList } from '../../api/index.ts'
-import { poll, systemClock } from '../../base/index.ts'
+import {
+  AgentUnreachableError,
+  apiRequest,
+  NotFoundError,
+  type ScaleList,
+} from '../../cluster/api/index.ts'
+import { poll, systemClock } from '../../base/tools/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 import { isAgentStarting } from './agent-state.ts'

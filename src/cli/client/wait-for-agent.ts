@@ -1,5 +1,5 @@
-import { AgentUnreachableError, apiRequest } from '../../api/index.ts'
-import { hideSecrets, messageOf, poll } from '../../base/index.ts'
+import { AgentUnreachableError, apiRequest } from '../../cluster/api/index.ts'
+import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
 import { unitState } from '../host/systemd.ts'

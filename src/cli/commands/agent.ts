@@ -14,7 +14,7 @@ import {
   messageOf,
   systemClock,
   systemRandom,
-} from '../../base/index.ts'
+} from '../../base/tools/index.ts'
 import { statusAfter } from '../output/exit.ts'
 import { createLog, type ProcessLog } from '../host/log.ts'
 import { takeOwnVariables } from '../host/own-variables.ts'

@@ -1,4 +1,4 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { socketOf } from '../options/api-options.ts'
 import { type ChangeOptions, DIFF_OPTION, queryOf } from '../options/plan-options.ts'

@@ -1,5 +1,5 @@
-import { apiRequest, type KeyReport, type NewKey } from '../../api/index.ts'
-import { type Address, formatAddress } from '../../base/index.ts'
+import { apiRequest, type KeyReport, type NewKey } from '../../cluster/api/index.ts'
+import { type Address, formatAddress } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { localIso } from '../output/local-time.ts'
 import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'

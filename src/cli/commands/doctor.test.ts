@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { AlertReport } from '../../api/index.ts'
+import type { AlertReport } from '../../cluster/api/index.ts'
 import { alertsIn } from './doctor.ts'
 import { withoutQuoted } from '../output/table.ts'
 

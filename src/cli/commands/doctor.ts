@@ -1,5 +1,5 @@
-import { apiRequest, type WhyReport } from '../../api/index.ts'
-import { isAtLeast } from '../../base/index.ts'
+import { apiRequest, type WhyReport } from '../../cluster/api/index.ts'
+import { isAtLeast } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { DrainReport } from '../../api/index.ts'
+import type { DrainReport } from '../../cluster/api/index.ts'
 import { runDrain } from './drain.ts'
 import { drainsText, progressText } from '../output/drain-text.ts'
 import { UsageError } from '../output/usage-error.ts'

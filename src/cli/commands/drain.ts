@@ -1,5 +1,5 @@
-import { parseDuration, systemClock } from '../../base/index.ts'
-import { apiRequest, type DrainReport, NotFoundError } from '../../api/index.ts'
+import { parseDuration, systemClock } from '../../base/tools/index.ts'
+import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
 import {

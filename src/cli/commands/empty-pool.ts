@@ -1,4 +1,4 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 import { alertsIn } from './doctor.ts'

@@ -1,4 +1,4 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { report } from '../output/output.ts'
 import type { CommandSpec } from '../options/command-spec.ts'

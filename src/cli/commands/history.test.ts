@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { HistoryPools, HistoryRecord } from '../../api/index.ts'
+import type { HistoryPools, HistoryRecord } from '../../cluster/api/index.ts'
 import { historyTable, poolsTable, poolsHeading } from './history.ts'
 import { formatTime, parseTime } from '../options/history-time.ts'
 import { zoneOf } from '../output/local-time.ts'

@@ -1,5 +1,5 @@
-import { apiRequest, columnsOf, summaryLine, HISTORY_KINDS } from '../../api/index.ts'
-import type { HistoryPools, HistoryRecord, RequestOf } from '../../api/index.ts'
+import { apiRequest, columnsOf, summaryLine, HISTORY_KINDS } from '../../cluster/api/index.ts'
+import type { HistoryPools, HistoryRecord, RequestOf } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, formatTime, parseTime } from '../options/history-time.ts'

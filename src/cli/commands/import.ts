@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { balancerConfigOf } from '../../agent/index.ts'
 import { type AgentConfig, ConfigError, loadConfig, systemWorld } from '../../config/index.ts'
-import { hideSecrets, makeDirectory, writeFileAtomic } from '../../base/index.ts'
-import * as haproxy from '../../haproxy/index.ts'
+import { hideSecrets, makeDirectory, writeFileAtomic } from '../../base/tools/index.ts'
+import * as haproxy from '../../balancer/haproxy/index.ts'
 import {
   addToMusterYaml,
   type Difference,
@@ -14,7 +14,7 @@ import {
   ImportError,
   importFile,
   yamlWithoutSecrets,
-} from '../../import/index.ts'
+} from '../../operator/import/index.ts'
 import { ownIps, shellDirectory } from '../init/host.ts'
 import { nextCommand } from '../init/next-command.ts'
 import { DEFAULTS } from '../init/options.ts'

@@ -1,4 +1,4 @@
-import type { RpcClient } from '../../serf/index.ts'
+import type { RpcClient } from '../../gossip/serf/index.ts'
 import { FORMAT_OPTION, runOverRpc } from '../client/rpc.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { sortedEntries, sortedRecord } from '../output/sorted.ts'

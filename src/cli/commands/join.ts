@@ -1,4 +1,4 @@
-import type { RpcClient } from '../../serf/index.ts'
+import type { RpcClient } from '../../gossip/serf/index.ts'
 import { type RpcOptions, runOverRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import type { Printer } from '../output/printer.ts'

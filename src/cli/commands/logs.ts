@@ -1,4 +1,9 @@
-import { AgentUnreachableError, apiRequest, NotFoundError, RefusedError } from '../../api/index.ts'
+import {
+  AgentUnreachableError,
+  apiRequest,
+  NotFoundError,
+  RefusedError,
+} from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'

@@ -1,5 +1,5 @@
-import { systemClock } from '../../base/index.ts'
-import type { MembersFilter, SerfMember } from '../../serf/index.ts'
+import { systemClock } from '../../base/tools/index.ts'
+import type { MembersFilter, SerfMember } from '../../gossip/serf/index.ts'
 import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'

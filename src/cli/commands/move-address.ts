@@ -4,9 +4,9 @@ import {
   apiRequest,
   NotFoundError,
   RefusedError,
-} from '../../api/index.ts'
-import { ipFromBytes, ipToBytes, joinNames, parseDuration } from '../../base/index.ts'
-import { addressSentence } from '../../vip/sentences.ts'
+} from '../../cluster/api/index.ts'
+import { ipFromBytes, ipToBytes, joinNames, parseDuration } from '../../base/tools/index.ts'
+import { addressSentence } from '../../balancer/vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'

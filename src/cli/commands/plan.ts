@@ -1,4 +1,4 @@
-import { apiRequest } from '../../api/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { DIFF_OPTION } from '../options/plan-options.ts'
 import { EXIT } from '../output/exit.ts'

@@ -1,5 +1,5 @@
-import { parseDuration } from '../../base/index.ts'
-import type { QueryAnswer, RpcClient } from '../../serf/index.ts'
+import { parseDuration } from '../../base/tools/index.ts'
+import type { QueryAnswer, RpcClient } from '../../gossip/serf/index.ts'
 import { FORMAT_OPTION, type RpcOptions, runOverRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'

@@ -1,5 +1,5 @@
-import { type Clock, systemClock } from '../../base/index.ts'
-import type { RpcClient, SerfMember } from '../../serf/index.ts'
+import { type Clock, systemClock } from '../../base/tools/index.ts'
+import type { RpcClient, SerfMember } from '../../gossip/serf/index.ts'
 import { type RpcOptions, runOverRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'

@@ -11,8 +11,8 @@ import {
   type AskPeer,
   NotFoundError,
   RefusedError,
-} from '../../api/index.ts'
-import { startApi } from '../../api/server.ts'
+} from '../../cluster/api/index.ts'
+import { startApi } from '../../cluster/api/server.ts'
 import {
   type Clock,
   deferred,
@@ -22,8 +22,8 @@ import {
   silentLog,
   systemClock,
   withTimeout,
-} from '../../base/index.ts'
-import { type Hosts, startDeploys } from '../../deploy/index.ts'
+} from '../../base/tools/index.ts'
+import { type Hosts, startDeploys } from '../../replicas/deploy/index.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
 
 /** The watch of the first host takes a twentieth of its time. The time limits stay. */

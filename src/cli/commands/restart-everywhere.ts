@@ -7,7 +7,7 @@ import {
   NotFoundError,
   RefusedError,
   type RequestOf,
-} from '../../api/index.ts'
+} from '../../cluster/api/index.ts'
 import { balancersAmong } from '../client/balancers.ts'
 import { followDeploy } from '../client/deploy-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { RpcEventRecord, SerfMember } from '../../serf/index.ts'
+import type { RpcEventRecord, SerfMember } from '../../gossip/serf/index.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 import { changeLine, changesBetween } from '../output/members-text.ts'
 import { eventText } from './monitor.ts'

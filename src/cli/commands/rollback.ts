@@ -1,4 +1,4 @@
-import { apiRequest, type GenerationReport } from '../../api/index.ts'
+import { apiRequest, type GenerationReport } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type ChangeOptions, DIFF_OPTION, queryOf } from '../options/plan-options.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'

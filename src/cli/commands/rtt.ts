@@ -1,5 +1,5 @@
-import { messageOf, MusterError } from '../../base/index.ts'
-import { type Coordinate, distanceS, type RpcClient } from '../../serf/index.ts'
+import { messageOf, MusterError } from '../../base/tools/index.ts'
+import { type Coordinate, distanceS, type RpcClient } from '../../gossip/serf/index.ts'
 import { agentName, runOverRpc } from '../client/rpc.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import type { Printer } from '../output/printer.ts'

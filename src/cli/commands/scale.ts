@@ -1,5 +1,5 @@
-import { apiRequest, reasonProblem } from '../../api/index.ts'
-import { parseDuration } from '../../base/index.ts'
+import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
+import { parseDuration } from '../../base/tools/index.ts'
 import { type ScaleEnd, waitForNumber } from '../client/scale-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'

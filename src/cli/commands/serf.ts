@@ -2,7 +2,7 @@
  * `muster serf`: Serf's command line, with Go's rules for flags and Serf's output byte for byte. A command
  * that Muster has, too, exports both forms from its file, `command` and `serfCommand`.
  */
-import { systemClock } from '../../base/index.ts'
+import { systemClock } from '../../base/tools/index.ts'
 import { exitOnOutputError } from '../output/output.ts'
 import type { Console, SerfCommand } from '../serf/console.ts'
 import { GENERAL_HELP, HELP, MISPLACED_FLAGS_ERROR, type SerfCommandName } from '../serf/texts.ts'

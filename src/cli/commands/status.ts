@@ -6,9 +6,9 @@ import {
   type SinkReport,
   type Summary,
   summaryLine,
-} from '../../api/index.ts'
-import { formatAge, isAtLeast, messageOf } from '../../base/index.ts'
-import { addressBalancerText, addressRole } from '../../vip/sentences.ts'
+} from '../../cluster/api/index.ts'
+import { formatAge, isAtLeast, messageOf } from '../../base/tools/index.ts'
+import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'

@@ -1,5 +1,5 @@
-import { apiRequest, NotFoundError } from '../../api/index.ts'
-import { messageOf, sleep, systemClock } from '../../base/index.ts'
+import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
+import { messageOf, sleep, systemClock } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { balancersAmong } from '../client/balancers.ts'
 import { formatOf, interruptSignal, print, printJson, usesColour } from '../output/output.ts'

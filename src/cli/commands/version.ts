@@ -1,4 +1,4 @@
-import { VERSION } from '../../base/index.ts'
+import { VERSION } from '../../base/tools/index.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { formatOf, print, printJson } from '../output/output.ts'
 import type { SerfCommand } from '../serf/console.ts'

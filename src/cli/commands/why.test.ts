@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { WhyReport } from '../../api/index.ts'
+import type { WhyReport } from '../../cluster/api/index.ts'
 import { whyText } from './why.ts'
 
 const REPORT: WhyReport = {

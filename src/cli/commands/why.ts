@@ -1,5 +1,5 @@
-import { apiRequest, type WhyEvidence, type WhyFact, type WhyReport } from '../../api/index.ts'
-import { formatAge } from '../../base/index.ts'
+import { apiRequest, type WhyEvidence, type WhyFact, type WhyReport } from '../../cluster/api/index.ts'
+import { formatAge } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'

@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { listeningPorts } from '../../base/index.ts'
-import { parseStructure } from '../../haproxy/index.ts'
+import { listeningPorts } from '../../base/tools/index.ts'
+import { parseStructure } from '../../balancer/haproxy/index.ts'
 import { systemctl } from './systemd.ts'
 
 /**

@@ -9,9 +9,9 @@ import {
   isRoot,
   messageOf,
   systemProgram,
-} from '../../base/index.ts'
+} from '../../base/tools/index.ts'
 import { systemWorld } from '../../config/index.ts'
-import { type Host, ImportError, type SourceFile, templateOf } from '../../import/index.ts'
+import { type Host, ImportError, type SourceFile, templateOf } from '../../operator/import/index.ts'
 
 export const thisHost: Host = {
   name: hostname(),

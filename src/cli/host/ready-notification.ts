@@ -1,7 +1,7 @@
 import { execFile } from 'node:child_process'
 import { closeSync, writeSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { type Log, messageOf } from '../../base/index.ts'
+import { type Log, messageOf } from '../../base/tools/index.ts'
 
 /**
  * Prepares the message to the service manager that the agent is up. Must be called before any service starts:

@@ -1,5 +1,5 @@
 import type { Agent } from '../../agent/index.ts'
-import { isMainOfContainer, type Log } from '../../base/index.ts'
+import { isMainOfContainer, type Log } from '../../base/tools/index.ts'
 import { isRestartOfUnit } from './systemd.ts'
 
 /**

@@ -4,7 +4,7 @@ import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { type Clock, systemClock } from '../../base/index.ts'
+import { type Clock, systemClock } from '../../base/tools/index.ts'
 import { Syslog } from './syslog.ts'
 
 /** `close` waits a second for `logger`. A busy machine may need longer to start it. */
@@ -73,7 +73,7 @@ async function alone(shell: string, statements: string): Promise<string> {
   const here = (path: string) => JSON.stringify(resolve(import.meta.dirname, path))
   const program = `
     const { openSync } = await import('node:fs'); await import('node:child_process')
-    const { Syslog } = await import(${here('syslog.ts')}); const { systemClock } = await import(${here('../../base/index.ts')})
+    const { Syslog } = await import(${here('syslog.ts')}); const { systemClock } = await import(${here('../../base/tools/index.ts')})
     const syslog = new Syslog(16, { clock: systemClock })
     syslog.onFailure = reason => process.stdout.write(reason + '\\n')
     ${statements}`

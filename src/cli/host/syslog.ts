@@ -1,5 +1,5 @@
-import { type Clock, Scope } from '../../base/index.ts'
-import { type Attempt, copyLog, MemoryLog, syslogSink } from '../../logs/index.ts'
+import { type Clock, Scope } from '../../base/tools/index.ts'
+import { type Attempt, copyLog, MemoryLog, syslogSink } from '../../host/logs/index.ts'
 import { messageText } from './log.ts'
 
 /**

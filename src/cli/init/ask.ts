@@ -1,5 +1,5 @@
 import { createInterface } from 'node:readline'
-import { MusterError } from '../../base/index.ts'
+import { MusterError } from '../../base/tools/index.ts'
 import type { InitOptions } from './options.ts'
 
 /** The questions were not answered. Nothing was written. */

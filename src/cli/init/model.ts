@@ -1,9 +1,9 @@
 /** Asks a balancer of the ring for its settings. It is the model for a further balancer. */
-import { toRawRequest } from '../../api/index.ts'
-import { askPeer } from '../../api/server.ts'
-import { formatAddress, messageOf, parseHostPort } from '../../base/index.ts'
+import { toRawRequest } from '../../cluster/api/index.ts'
+import { askPeer } from '../../cluster/api/server.ts'
+import { formatAddress, messageOf, parseHostPort } from '../../base/tools/index.ts'
 import { leftOutOf, readSharedSettings } from '../../config/index.ts'
-import { decodeBase64 } from '../../serf/index.ts'
+import { decodeBase64 } from '../../gossip/serf/index.ts'
 import type { Copy, InitOptions } from './options.ts'
 import type { RingFacts, RingMember } from './ring.ts'
 

@@ -1,5 +1,5 @@
-import { formatAddress, isLoopback } from '../../base/index.ts'
-import { listenerIn } from '../../import/index.ts'
+import { formatAddress, isLoopback } from '../../base/tools/index.ts'
+import { listenerIn } from '../../operator/import/index.ts'
 import { type Copy, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 import { inline, scalar } from './yaml-values.ts'

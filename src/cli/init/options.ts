@@ -1,4 +1,4 @@
-import { REPLICAS_MAX } from '../../base/index.ts'
+import { REPLICAS_MAX } from '../../base/tools/index.ts'
 import type { LeftOutSetting, SharedSettings } from '../../config/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 

@@ -1,5 +1,5 @@
 /** Decides what `muster init` writes, or why it writes nothing. */
-import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../../base/index.ts'
+import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../../base/tools/index.ts'
 import type { HostFacts } from './host.ts'
 import { type Copy, DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'

@@ -1,7 +1,7 @@
-import { ipFromBytes, parseHostPort, systemClock, systemRandom } from '../../base/index.ts'
+import { ipFromBytes, parseHostPort, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { isBalancer as hasBalancerRole } from '../../cluster/tags/tags.ts'
-import { askForMembers, Keyring, type PushPullNode } from '../../memberlist/index.ts'
-import { decodeBase64, decodeTags } from '../../serf/index.ts'
+import { askForMembers, Keyring, type PushPullNode } from '../../gossip/memberlist/index.ts'
+import { decodeBase64, decodeTags } from '../../gossip/serf/index.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
 
 /** The result of asking the hosts of `--join`. */

@@ -1,5 +1,5 @@
 /** The problems and notes of `muster init`: each code with its fields and its sentence. */
-import { ifKnown, say } from '../../base/index.ts'
+import { ifKnown, say } from '../../base/tools/index.ts'
 import type { LeftOutSetting } from '../../config/index.ts'
 import type { PortHolder } from './host.ts'
 import { inline } from './yaml-values.ts'

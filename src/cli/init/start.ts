@@ -1,5 +1,5 @@
-import { apiRequest } from '../../api/index.ts'
-import { MusterError, poll } from '../../base/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
+import { MusterError, poll } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 
 /** The agent was started, but does not do its work yet. systemd keeps it running. */

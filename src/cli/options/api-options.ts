@@ -1,4 +1,4 @@
-import { reasonProblem } from '../../api/index.ts'
+import { reasonProblem } from '../../cluster/api/index.ts'
 import type { OutputOptions } from '../output/output.ts'
 import { defaultSocket } from './standard-dirs.ts'
 import { UsageError } from '../output/usage-error.ts'

@@ -1,4 +1,4 @@
-import { nearest } from '../../base/index.ts'
+import { nearest } from '../../base/tools/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 
 /**

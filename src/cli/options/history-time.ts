@@ -1,4 +1,4 @@
-import { parseDuration } from '../../base/index.ts'
+import { parseDuration } from '../../base/tools/index.ts'
 import { localIso } from '../output/local-time.ts'
 import { UsageError } from '../output/usage-error.ts'
 

@@ -1,6 +1,6 @@
 import { text } from 'node:stream/consumers'
 import { systemWorld } from '../../config/index.ts'
-import { messageOf, systemRandom } from '../../base/index.ts'
+import { messageOf, systemRandom } from '../../base/tools/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { option } from './command-spec.ts'
 

@@ -5,9 +5,9 @@ import type {
   MissedHost,
   ReleaseEvent,
   RolloutOutcome,
-} from '../../api/index.ts'
-import { formatAge, formatCount } from '../../base/index.ts'
-import { skipsRelease } from '../../deploy/client.ts'
+} from '../../cluster/api/index.ts'
+import { formatAge, formatCount } from '../../base/tools/index.ts'
+import { skipsRelease } from '../../replicas/deploy/client.ts'
 import { joinNames } from './drain-text.ts'
 import { printable, printableLine } from './table.ts'
 

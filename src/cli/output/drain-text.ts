@@ -1,6 +1,6 @@
-import type { DrainList, DrainReport } from '../../api/index.ts'
-import { formatAge, formatCount } from '../../base/index.ts'
-import { connectionsText } from '../../vip/sentences.ts'
+import type { DrainList, DrainReport } from '../../cluster/api/index.ts'
+import { formatAge, formatCount } from '../../base/tools/index.ts'
+import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { formatTable, printable } from './table.ts'
 
 /** Says why a drain is not done, for example `12 sessions left on lb-1, oldest 3 m`. */

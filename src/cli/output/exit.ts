@@ -1,6 +1,6 @@
 import { constants } from 'node:os'
 import type { Agent } from '../../agent/index.ts'
-import { hideSecrets, messageOf } from '../../base/index.ts'
+import { hideSecrets, messageOf } from '../../base/tools/index.ts'
 import { printableLines } from './table.ts'
 
 export const EXIT = {

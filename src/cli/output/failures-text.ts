@@ -1,5 +1,5 @@
-import type { FailureList } from '../../api/index.ts'
-import { formatAge, formatCount } from '../../base/index.ts'
+import type { FailureList } from '../../cluster/api/index.ts'
+import { formatAge, formatCount } from '../../base/tools/index.ts'
 import { formatTable, printable } from './table.ts'
 
 /** Says how many requests have failed. */

@@ -1,5 +1,5 @@
-import { formatAddress } from '../../base/index.ts'
-import type { SerfMember } from '../../serf/index.ts'
+import { formatAddress } from '../../base/tools/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 import { usesColour } from './output.ts'
 import { sortedRecord } from './sorted.ts'
 import { formatTable, printable } from './table.ts'

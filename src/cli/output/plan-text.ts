@@ -1,5 +1,5 @@
 /** The output of `plan`, `apply` and `rollback`. */
-import type { ApplyReport, PlanReport } from '../../api/index.ts'
+import type { ApplyReport, PlanReport } from '../../cluster/api/index.ts'
 import { EXIT } from './exit.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
 import { formatTable, printable, printableLines } from './table.ts'

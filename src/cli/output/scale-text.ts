@@ -1,4 +1,4 @@
-import { placesOf, type ScaleList, type ScaleReport } from '../../api/index.ts'
+import { placesOf, type ScaleList, type ScaleReport } from '../../cluster/api/index.ts'
 import { printableLines } from './table.ts'
 
 /** Returns the number with its reason, and below it the hosts. */

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ReportMoment, ReportServer } from '../../api/index.ts'
+import type { ReportMoment, ReportServer } from '../../cluster/api/index.ts'
 import { lineText, type Size, reportLines } from './top-text.ts'
 
 function server(name: string, note = ''): ReportServer {

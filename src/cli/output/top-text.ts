@@ -6,8 +6,8 @@ import {
   type ReportMoment,
   type ReportPool,
   type ReportServer,
-} from '../../api/index.ts'
-import { formatAge, formatCount } from '../../base/index.ts'
+} from '../../cluster/api/index.ts'
+import { formatAge, formatCount } from '../../base/tools/index.ts'
 import { failureLines, failuresTitle } from './failures-text.ts'
 import { localIso } from './local-time.ts'
 import { formatTable, printable } from './table.ts'

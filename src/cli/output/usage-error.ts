@@ -1,4 +1,4 @@
-import { MusterError } from '../../base/index.ts'
+import { MusterError } from '../../base/tools/index.ts'
 
 /** The command line is invalid. Nothing was done. */
 export class UsageError extends MusterError {

@@ -7,9 +7,9 @@ import {
   type Stats,
   statSync,
 } from 'node:fs'
-import { messageOf } from '../../base/index.ts'
-import { parseHandler } from '../../handlers/index.ts'
-import { decodeBase64, encodeTags } from '../../serf/index.ts'
+import { messageOf } from '../../base/tools/index.ts'
+import { parseHandler } from '../../gossip/handlers/index.ts'
+import { decodeBase64, encodeTags } from '../../gossip/serf/index.ts'
 import { parseTarget } from './connect.ts'
 import { type GivenFlag, parseDurationNs } from './go-flags.ts'
 import { quote } from './go-text.ts'

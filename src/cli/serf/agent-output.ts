@@ -1,5 +1,5 @@
 import type { AgentConfig } from '../../config/index.ts'
-import { formatAddress } from '../../base/index.ts'
+import { formatAddress } from '../../base/tools/index.ts'
 import { type Console, printLine } from './console.ts'
 
 /** Prints what Serf 0.10 prints when its agent has started. */

@@ -1,5 +1,5 @@
 import type { AgentConfig } from '../../config/index.ts'
-import { formatAddress, messageOf } from '../../base/index.ts'
+import { formatAddress, messageOf } from '../../base/tools/index.ts'
 import { startupChecks } from './agent-checks.ts'
 import { DelayedLog, printRunning } from './agent-output.ts'
 import { DEFAULT_RPC_ADDRESS } from './connect.ts'

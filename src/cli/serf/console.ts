@@ -1,5 +1,5 @@
 import type { AgentConfig, ConfigInput } from '../../config/index.ts'
-import type { Clock } from '../../base/index.ts'
+import type { Clock } from '../../base/tools/index.ts'
 import { invalidTagIn, tagsFrom } from '../options/tag-options.ts'
 import type { Printer } from '../output/printer.ts'
 import { type Flags, type FlagSpec, parseFlags } from './go-flags.ts'

@@ -1,5 +1,5 @@
 /** Formats values as Go does, because Serf is written in Go. */
-import { type Decoded, Float64, Raw, textFromBytes } from '../../codec/index.ts'
+import { type Decoded, Float64, Raw, textFromBytes } from '../../base/codec/index.ts'
 import { sortedEntries } from '../output/sorted.ts'
 
 /** Quotes text like Go's `strconv.Quote`. */

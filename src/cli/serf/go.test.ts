@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { decodeMsgpack, encodeMsgpack } from '../../codec/index.ts'
+import { decodeMsgpack, encodeMsgpack } from '../../base/codec/index.ts'
 import { listenErrorText } from './agent.ts'
 import { startupChecks } from './agent-checks.ts'
 import { parseTarget } from './connect.ts'

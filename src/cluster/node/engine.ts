@@ -6,15 +6,15 @@ import {
   MusterError,
   ownAddressesText,
   type Scope,
-} from '../../base/index.ts'
-import { Keyring } from '../../memberlist/index.ts'
+} from '../../base/tools/index.ts'
+import { Keyring } from '../../gossip/memberlist/index.ts'
 import {
   type Engine,
   type Serf,
   type SerfConfig,
   startRemoteSerf,
   startSerf,
-} from '../../serf/index.ts'
+} from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
 import { type ClusterAlert, toSentence } from './sentences.ts'
 

@@ -1,5 +1,5 @@
-import type { Deps, Scope, Timer } from '../../base/index.ts'
-import type { Serf } from '../../serf/index.ts'
+import type { Deps, Scope, Timer } from '../../base/tools/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { otherBalancers } from '../tags/index.ts'
 
 const INTERVAL_MS = 1_000

@@ -1,7 +1,7 @@
 import * as z from 'zod'
-import { type Address, parseHostPort } from '../../base/index.ts'
-import { address, count, duration, flag, listOf, path, section, text } from '../../base/schema.ts'
-import { isClusterName } from '../../joining/index.ts'
+import { type Address, parseHostPort } from '../../base/tools/index.ts'
+import { address, count, duration, flag, listOf, path, section, text } from '../../base/tools/schema.ts'
+import { isClusterName } from '../../gossip/joining/index.ts'
 
 const PEER_RULE = 'takes an address such as 10.0.0.2 or seed.example.org:7946'
 const peers = listOf(

@@ -1,5 +1,5 @@
 /** The alerts about this node's place in the ring, with their words. */
-import { type AlertTypes, has, say, sentenceMaker } from '../../base/index.ts'
+import { type AlertTypes, has, say, sentenceMaker } from '../../base/tools/index.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
 export type ClusterAlert =

@@ -1,7 +1,7 @@
-import { componentLog, deferred, type Deps, Scope } from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../joining/index.ts'
+import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: Engine

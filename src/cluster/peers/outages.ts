@@ -1,5 +1,5 @@
-import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../../api/index.ts'
-import type { Clock } from '../../base/index.ts'
+import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../api/index.ts'
+import type { Clock } from '../../base/tools/index.ts'
 import type { ClusterAlert } from '../node/sentences.ts'
 
 type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>

@@ -1,6 +1,6 @@
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/index.ts'
+import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { type BalancerStreams, startPeers } from './peers.ts'
 
 test('a member cannot pass the stream that a balancer opens to it on to another balancer', async () => {

@@ -1,6 +1,6 @@
 import type { Duplex } from 'node:stream'
-import { type ApiBackend, NotFoundError } from '../../api/index.ts'
-import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../../api/server.ts'
+import { type ApiBackend, NotFoundError } from '../api/index.ts'
+import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../api/server.ts'
 import {
   type Clock,
   componentLog,
@@ -8,8 +8,8 @@ import {
   type Log,
   messageOf,
   type Scope,
-} from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
+} from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'

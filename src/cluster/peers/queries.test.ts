@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import * as z from 'zod'
-import { silentLog } from '../../base/index.ts'
-import type { Engine, QueryAnswer } from '../../serf/index.ts'
+import { silentLog } from '../../base/tools/index.ts'
+import type { Engine, QueryAnswer } from '../../gossip/serf/index.ts'
 import { type Call, isOwnQuery, peerQueries } from './queries.ts'
 
 const CALL: Call<{ pool: string }, number> = {

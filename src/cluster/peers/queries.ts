@@ -3,8 +3,8 @@
  * pass a cut, or reach all hosts at once (docs/decisions/0048). All other questions are requests.
  */
 import type * as z from 'zod'
-import { type Log, messageOf } from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import { type Log, messageOf } from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { type ApiBackend, RefusedError } from '../../api/index.ts'
-import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/index.ts'
+import { type ApiBackend, RefusedError } from '../api/index.ts'
+import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { startPeers } from './peers.ts'
 
 const RING_KEY = Buffer.alloc(32, 1)

@@ -11,7 +11,7 @@ import {
   PeerUnreachableError,
   type RequestOf,
   toRawRequest,
-} from '../../api/index.ts'
+} from '../api/index.ts'
 import {
   ASK_TIMEOUT_MS,
   checkAnswer,
@@ -19,7 +19,7 @@ import {
   respondToSelf,
   type Route,
   ROUTES,
-} from '../../api/server.ts'
+} from '../api/server.ts'
 import {
   type Address,
   backoffMs,
@@ -27,7 +27,7 @@ import {
   JobQueue,
   type Log,
   withTimeout,
-} from '../../base/index.ts'
+} from '../../base/tools/index.ts'
 import type { ClusterAlert } from '../node/sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 

@@ -1,6 +1,6 @@
 /** Decides when this node announces the digest of its map, and with whom it syncs. */
-import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
+import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
 /** So many members announce one digest. The others stay silent, so a write changes few tags in a large ring. */

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { STATE_LIMITS, type StateEntry } from '../../api/index.ts'
-import { seededRandom } from '../../base/index.ts'
+import { STATE_LIMITS, type StateEntry } from '../api/index.ts'
+import { seededRandom } from '../../base/tools/index.ts'
 import { ReplicatedMap } from './replicated-map.ts'
 
 const NOW = 1_795_000_000_000

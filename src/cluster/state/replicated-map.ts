@@ -6,7 +6,7 @@
  * when they are full. docs/decisions/0047 has the reasons.
  */
 import { createHash } from 'node:crypto'
-import { RefusedError, STATE_LIMITS, type StateEntry } from '../../api/index.ts'
+import { RefusedError, STATE_LIMITS, type StateEntry } from '../api/index.ts'
 
 /** 100 years, because a host without a battery boots in 1970. */
 const AHEAD_MS_MAX = 100 * 365 * 86_400_000

@@ -6,8 +6,8 @@ import {
   type RequestOf,
   STATE_LIMITS,
   type StateEntry,
-} from '../../api/index.ts'
-import { type RingKeys, StateEntrySchema } from '../../api/server.ts'
+} from '../api/index.ts'
+import { type RingKeys, StateEntrySchema } from '../api/server.ts'
 import {
   type Clock,
   Listeners,
@@ -17,8 +17,8 @@ import {
   type Scope,
   type StateFile,
   type Timer,
-} from '../../base/index.ts'
-import type { Engine } from '../../serf/index.ts'
+} from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import type { PeerRequests } from '../peers/index.ts'
 import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'

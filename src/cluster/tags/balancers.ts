@@ -1,4 +1,4 @@
-import type { Engine } from '../../serf/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
 import { isBalancer, scaledServicesIn, TRAEFIK_TAG } from './tags.ts'
 
 /** Returns the names of all alive balancers. This node can be one of them. */

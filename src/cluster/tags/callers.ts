@@ -1,5 +1,5 @@
 /** The tag by which balancers agree which of them calls a pool's orchestrator. */
-import type { SerfMember } from '../../serf/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 import { isBalancer, type Tags } from './tags.ts'
 
 const CALLS_TAG = 'muster.calls'

@@ -11,7 +11,7 @@
  * If a member has both forms, only Muster's counts. The plain one is then for other software.
  */
 import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
-import type { SerfMember } from '../../serf/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 
 /** One server of a member. Ports are 1 to 65535, weights 0 to 256. */
 export interface Endpoint {

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
+import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { emptyShare, OBSTACLES, type Share } from './share.ts'
-import type { SerfMember } from '../../serf/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 import { concurrenciesIn, sharesIn, shareTags } from './scale.ts'
 import { poolTag } from './tags.ts'
 

@@ -1,6 +1,6 @@
 /** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
 import { createHash } from 'node:crypto'
-import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/index.ts'
+import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { type BalancerView, OBSTACLES, type Peer, type Share } from './share.ts'
 import {
   DOWN_TAG,
@@ -13,7 +13,7 @@ import {
   type Tags,
   WANTED_TAG,
 } from './tags.ts'
-import type { SerfMember } from '../../serf/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 
 /** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
 const NUMBERS = {

@@ -21,8 +21,8 @@ import {
   ownAddressesText,
   type PathEntry,
   uniqueHostName,
-} from '../../base/index.ts'
-import { readEnvFile } from '../../supervisor/index.ts'
+} from '../../base/tools/index.ts'
+import { readEnvFile } from '../../host/supervisor/index.ts'
 
 /** The agent's machine: files, names and addresses that the configuration needs. */
 export interface ConfigWorld {

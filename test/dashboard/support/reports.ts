@@ -1,5 +1,10 @@
 /** Hand-written states of a site, which a real ring shows only with much effort. */
-import type { ReportPool, HealthReport, ReportServer, ScaleReport } from '../../../src/api/index.ts'
+import type {
+  ReportPool,
+  HealthReport,
+  ReportServer,
+  ScaleReport,
+} from '../../../src/cluster/api/index.ts'
 
 /** The agent's clock. It is years behind that of the browser. */
 export const NOW_MS = Date.UTC(2020, 11, 18, 14, 3, 52)

@@ -14,7 +14,7 @@ import type {
   ReportEvent,
   HealthReport,
   TrafficSample,
-} from '../../../src/api/index.ts'
+} from '../../../src/cluster/api/index.ts'
 import { BAD_TEXT, erring, NOW_MS, REPORTS } from './reports.ts'
 
 const PAGE = new URL('../../../dist/page.html.br', import.meta.url)

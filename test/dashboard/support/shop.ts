@@ -13,7 +13,7 @@ import {
   untilReady,
 } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { apiRequest, type Summary } from '../../../src/api/index.ts'
+import { apiRequest, type Summary } from '../../../src/cluster/api/index.ts'
 
 export const SERVERS = ['web-1', 'web-2', 'web-3'] as const
 export type ServerName = (typeof SERVERS)[number]

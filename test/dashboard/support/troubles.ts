@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect } from 'vitest'
 import { loadOn } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import type { Status } from '../../../src/api/index.ts'
+import type { Status } from '../../../src/cluster/api/index.ts'
 import { type Shop, type ShopOptions, type ServerName, SERVERS } from './shop.ts'
 
 export interface Trouble extends ShopOptions {

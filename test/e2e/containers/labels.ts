@@ -9,7 +9,7 @@ import { docker } from './engine.ts'
 import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import { sentencesIn, Tier, type TierAgent, untilReady } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { apiRequest } from '../../../src/api/index.ts'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 /** Starts a site as its owner would. Its page is its name. */
 function run(name: string, options: string, image = IMAGE): void {

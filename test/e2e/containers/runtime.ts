@@ -13,13 +13,16 @@ import {
   seededRandom,
   silentLog,
   systemClock,
-} from '../../../src/base/index.ts'
-import { DockerClient } from '../../../src/docker/index.ts'
-import type { ServiceReason } from '../../../src/supervisor/reason.ts'
-import type { Runtime } from '../../../src/supervisor/runtime.ts'
-import { makeServiceSpec, type ServiceSpec } from '../../../src/supervisor/spec.ts'
-import { ContainerRuntime } from '../../../src/supervisor/drivers/container/container-runtime.ts'
-import { pathsOf, ProcessRuntime } from '../../../src/supervisor/drivers/process/process-runtime.ts'
+} from '../../../src/base/tools/index.ts'
+import { DockerClient } from '../../../src/base/docker/index.ts'
+import type { ServiceReason } from '../../../src/host/supervisor/reason.ts'
+import type { Runtime } from '../../../src/host/supervisor/runtime.ts'
+import { makeServiceSpec, type ServiceSpec } from '../../../src/host/supervisor/spec.ts'
+import { ContainerRuntime } from '../../../src/host/supervisor/drivers/container/container-runtime.ts'
+import {
+  pathsOf,
+  ProcessRuntime,
+} from '../../../src/host/supervisor/drivers/process/process-runtime.ts'
 
 /** The tests that both runtimes must pass, on real processes and a real Docker engine. */
 const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }

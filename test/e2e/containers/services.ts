@@ -17,7 +17,7 @@ import {
   verdictOn,
 } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
-import { apiRequest } from '../../../src/api/index.ts'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
 
 /** An agent whose service is the sample application in a container, with the Node of this machine. */
 function hostOf(tier: Tier, more: object): TierAgent {

@@ -8,14 +8,14 @@ import {
 } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Log, silentLog, systemClock, systemRandom } from '../../../src/base/index.ts'
+import { type Log, silentLog, systemClock, systemRandom } from '../../../src/base/tools/index.ts'
 import {
   type Balancer,
   type BalancerConfig,
   type BalancerDeps,
   startBalancer,
-} from '../../../src/haproxy/index.ts'
-import type { WantedServer } from '../../../src/pool/index.ts'
+} from '../../../src/balancer/haproxy/index.ts'
+import type { WantedServer } from '../../../src/balancer/pool/index.ts'
 import { settingsOf } from '../balancer-settings.ts'
 import { spawnSupervise } from './spawn-supervise.ts'
 

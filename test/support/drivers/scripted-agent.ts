@@ -6,7 +6,7 @@ import {
   type MsgpackValue,
   NeedMoreError,
   Raw,
-} from '../../../src/codec/index.ts'
+} from '../../../src/base/codec/index.ts'
 
 /** Writes the header of an answer, or of a pushed record, and the bodies behind it. */
 export type Say = (error: string, ...bodies: MsgpackValue[]) => void

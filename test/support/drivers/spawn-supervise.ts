@@ -1,7 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
-import { type Clock, type Log, systemClock, type Timer } from '../../../src/base/index.ts'
-import type { HaproxySpec, HaproxyProcess } from '../../../src/haproxy/index.ts'
+import { type Clock, type Log, systemClock, type Timer } from '../../../src/base/tools/index.ts'
+import type { HaproxySpec, HaproxyProcess } from '../../../src/balancer/haproxy/index.ts'
 
 const RESTART_MS = 100
 

@@ -1,6 +1,6 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { messageOf, readRegularFile, writeFileAtomic } from '../../../base/index.ts'
+import { messageOf, readRegularFile, writeFileAtomic } from '../../../base/tools/index.ts'
 import {
   decodeGeneration,
   encodeGeneration,

@@ -1,0 +1,263 @@
+/** Balancers in one process, with the real authority pebble. The name is a wildcard, so it needs no HAProxy. */
+// @module-tag system
+import { readFileSync, writeFileSync } from 'node:fs'
+import type { ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
+import { TestAuthority } from '../../../../lab/harness/authority.ts'
+import { Tier } from '../../../../lab/harness/tier.ts'
+import { eventually } from '../../../../lab/harness/wait.ts'
+import { deferred, Scope, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
+import { accountOf } from '../account.ts'
+import { pemOf } from '../certificate.ts'
+import { OrderError } from '../problem.ts'
+import type { Attempt } from '../shared-state.ts'
+import { Certificates } from './certificates.ts'
+import { CertificateFiles } from './files.ts'
+import { orderCertificate } from './order.ts'
+
+const HOST = '*.example.test'
+const DAY_MS = 86_400_000
+const KEY = new Uint8Array(32)
+
+let tier: Tier
+let authority: TestAuthority
+const scope = new Scope()
+let started = 0
+/** Added to the time that has really passed. */
+let elapsedMs = 0
+
+beforeAll(async () => {
+  tier = await Tier.open()
+  authority = await TestAuthority.start(tier, { trustsAll: true })
+})
+afterEach(async () => {
+  await scope.move()[Symbol.asyncDispose]()
+  Object.assign(authority, { answer: undefined, beforeAnswer: undefined })
+  authority.paths.length = 0
+})
+afterAll(async () => {
+  await authority[Symbol.asyncDispose]()
+  await tier[Symbol.asyncDispose]()
+})
+
+const settings = () => ({ ...authority.settings, dns_hook: 'true' })
+
+/** @param askOthers returns the answers of the other balancers */
+async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = () => []) {
+  const node = `lb-${++started}`
+  const files = new CertificateFiles(join(tier.directory, node))
+  const wall = { offsetMs: 0 }
+  const history: string[] = []
+  const certificates = new Certificates(settings(), {
+    clock: {
+      ...systemClock,
+      nowMs: () => systemClock.nowMs() + elapsedMs,
+      wallMs: () => Date.now() + wall.offsetMs,
+    },
+    node,
+    files,
+    log: silentLog,
+    random: systemRandom,
+    balancerKey: KEY,
+    record: ({ command, outcome }) => history.push(`${command}: ${outcome}`),
+    runCommand: () => Promise.resolve(undefined),
+    askOthers: async () => {
+      const nameOf = (answer: unknown) => (answer as { node?: string } | null)?.node ?? 'other'
+      const asked = (await askOthers()).map(answer => ({
+        name: nameOf(answer),
+        ip: '10.0.0.9',
+        answer,
+      }))
+      return { asked, isJoining: false }
+    },
+  })
+  await certificates.prepare([HOST], settings())
+  certificates.configure([HOST], settings())
+  scope.run(signal => certificates.run(() => Promise.resolve(), signal))
+  const status = () => certificates.status()[0]
+  const untilCertificate = () =>
+    eventually(
+      () => status()?.certificate,
+      found => found !== undefined,
+    )
+  const untilProblem = (code: string) =>
+    eventually(
+      () => status()?.problem,
+      found => found?.code === code,
+    )
+  return {
+    certificates,
+    history,
+    path: files.pemPath(HOST),
+    wall,
+    status,
+    untilCertificate,
+    untilProblem,
+  }
+}
+
+test('two balancers that announce an order at the same moment make only one', async () => {
+  const both: Certificates[] = []
+  const haveAnnounced = deferred()
+  let isMet = false
+  // The first balancer that wants to order gets no answer until the second one wants that, too.
+  const askOtherOf = (self: number) => async () => {
+    const wanting = both.filter(balancer => balancer.sharedState().ordering !== undefined)
+    isMet ||= wanting.length === 2
+    if (isMet) haveAnnounced.resolve()
+    else if (wanting[0] !== undefined && wanting[0] === both[self]) await haveAnnounced.promise
+    return isMet ? [both[1 - self]?.sharedState()] : []
+  }
+  const balancers = [await startBalancer(askOtherOf(0)), await startBalancer(askOtherOf(1))]
+  both.push(...balancers.map(({ certificates }) => certificates))
+  await haveAnnounced.promise
+  const [first, second] = await Promise.all(balancers.map(({ untilCertificate }) => untilCertificate()))
+  expect([first?.fingerprint, authority.orders]).toEqual([second?.fingerprint, 1])
+})
+
+test.for([365, -365])(
+  'a clock that jumps by %i days causes no order, and the status reports it',
+  async days => {
+    const { certificates, wall, untilCertificate, untilProblem } = await startBalancer()
+    await untilCertificate()
+    wall.offsetMs = days * DAY_MS
+    certificates.wake()
+    await untilProblem('acme-clock')
+    expect(authority.orders).toBe(1)
+  },
+)
+
+test('a damaged file is written again', async () => {
+  const { certificates, path, untilCertificate } = await startBalancer()
+  await untilCertificate()
+  const [{ pem = '' } = {}] = certificates.sharedState().hosts
+  writeFileSync(path, pem.slice(0, 500))
+  certificates.wake()
+  await eventually(
+    () => readFileSync(path, 'utf8'),
+    text => text === pem,
+  )
+})
+
+test('a balancer copies no certificate that is damaged, or has another name or key', async () => {
+  const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
+  const other = await orderCertificate(requestFor('*.other.test'), ORDER_DEPS, NEVER)
+  const KEY_BLOCK = /-----BEGIN PRIVATE.*/s
+  const withOtherKey = good.pem.replace(KEY_BLOCK, KEY_BLOCK.exec(other.pem)?.[0] ?? '')
+  const answerWith = (pem: string) => ({
+    node: 'other',
+    nowMs: 0,
+    hosts: [{ host: HOST, pem, attempt: 'garbage' }],
+  })
+  const wrong = [other.pem, withOtherKey, good.pem.slice(0, 500), 'x'.repeat(100_000)].map(answerWith)
+  const misled = await startBalancer(() => [null, 'text', { hosts: 1 }, ...wrong])
+  expect(misled.status()?.certificate).toBeUndefined()
+  const served = await startBalancer(() => [answerWith(good.pem)])
+  expect(served.status()?.certificate).toEqual(good)
+})
+
+test('a balancer copies no certificate that no known authority has signed, and the history says so', async () => {
+  const good = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
+  const [certificate, key] = [join(tier.directory, 'forged.crt'), join(tier.directory, 'forged.key')]
+  await tier.exec(
+    'openssl',
+    'req',
+    '-x509',
+    '-newkey',
+    'ec',
+    '-pkeyopt',
+    'ec_paramgen_curve:P-256',
+    '-nodes',
+    '-subj',
+    '/CN=forged',
+    '-addext',
+    `subjectAltName=DNS:${HOST}`,
+    '-keyout',
+    key,
+    '-out',
+    certificate,
+  )
+  const [, issuer = ''] = good.pem.match(/-----BEGIN CERTIFICATE.*?END CERTIFICATE-----/gs) ?? []
+  const chain = `${readFileSync(certificate, 'utf8')}${issuer}` // a true authority that has not signed it
+  const hosts = [{ host: HOST, pem: pemOf(good.authority, chain, readFileSync(key, 'utf8')) }]
+  const { status, history } = await startBalancer(() => [{ node: 'other', nowMs: 0, hosts }])
+  expect(status()?.certificate).toBeUndefined()
+  expect(history).toEqual([expect.stringMatching(/^copy certificate .* refused: no known authority/)])
+})
+
+test('a member that is a silent balancer at each second question delays an order only once', async () => {
+  let questions = 0
+  const balancer = await startBalancer(() => {
+    elapsedMs += 10_000
+    return ++questions % 2 === 0 ? [] : [null]
+  })
+  await balancer.untilCertificate()
+})
+
+test.for(['/order-plz', '/chalZ', '/finalize-order'])(
+  'an order that breaks off after %s is continued',
+  async step => {
+    let earlier: Attempt['order']
+    const request = {
+      ...requestFor(`*${step.replace('/', '.').toLowerCase()}.test`),
+      onOrder: async (order: Attempt['order']) => void (earlier = order),
+    }
+    authority.answer = (_, response) =>
+      authority.paths.some(path => path.startsWith(step)) && Boolean(response.destroy())
+    await expect(orderCertificate(request, ORDER_DEPS, NEVER)).rejects.toThrow(
+      /socket hang up|ECONNRESET|EPIPE/,
+    )
+    authority.answer = undefined
+    await orderCertificate({ ...request, earlier }, ORDER_DEPS, NEVER)
+    expect(authority.orders).toBe(1)
+  },
+)
+
+const ORDER_DEPS = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
+const NEVER = new AbortController().signal
+const requestFor = (host: string) => {
+  const account = accountOf(Buffer.from(KEY).toString('base64'))
+  return {
+    host,
+    settings: settings(),
+    account,
+    replaces: undefined,
+    earlier: undefined,
+    onOrder: () => Promise.resolve(),
+  }
+}
+
+const FAULTS: Readonly<Record<string, [code: string, answer: (response: ServerResponse) => unknown]>> =
+  {
+    'closes the connection': ['acme-unreachable', response => response.destroy()],
+    'is down': ['acme-unreachable', response => response.writeHead(503).end('<h1>down</h1>')],
+    refuses: ['acme-refused', response => response.writeHead(403).end('{"detail": "no"}')],
+    'answers HTML': ['acme-bad-answer', response => response.end('<html>')],
+    'answers null': ['acme-bad-answer', response => response.end('null')],
+    'answers 5 MB': ['acme-unreachable', response => response.end('x'.repeat(5e6))],
+  }
+
+test.for(Object.entries(FAULTS))(
+  'an order ends with a reason at each step if the authority %s',
+  async ([fault, [code, answer]]) => {
+    for (const step of ['/dir', '/sign-me-up', '/order-plz', '/my-order', '/certZ']) {
+      // Without an account's URL, an order makes 250 requests. The case with HTML has that already.
+      if (fault === 'answers null' && step === '/sign-me-up') continue
+      authority.answer = ({ url = '' }, response) => url.startsWith(step) && Boolean(answer(response))
+      const ordering = orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
+      const codeOf = (failure: unknown) =>
+        failure instanceof OrderError ? failure.problem.code : 'acme-bad-answer'
+      expect(await ordering.then(() => 'ordered', codeOf), step).toBe(code)
+    }
+  },
+)
+
+test('an authority that does not answer does not hold up the end of the agent', async () => {
+  const isAsked = deferred()
+  authority.answer = () => isAsked.resolve() ?? true
+  const { status } = await startBalancer()
+  await isAsked.promise
+  await scope.move()[Symbol.asyncDispose]()
+  expect(status()?.problem).toBeUndefined() // so the next agent goes on at once
+})

@@ -1,0 +1,509 @@
+import { randomBytes } from 'node:crypto'
+import tls from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
+import { type Deps, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
+import { type Account, accountOf } from '../account.ts'
+import { type Certificate, isSignedBy } from '../certificate.ts'
+import { HostState } from '../host-state.ts'
+import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
+import type { AcmeSettings } from '../schema.ts'
+import { type Attempt, type SharedHost, type SharedState, sharedStateSchema } from '../shared-state.ts'
+import type { CertificateFiles } from './files.ts'
+import type { OrderDeps } from './order.ts'
+import { selfCheck } from './self-check.ts'
+
+export interface CertificateStatus {
+  readonly host: string
+  /** The file for HAProxy. */
+  readonly path: string
+  /** The certificate that clients get. */
+  readonly certificate: Omit<Certificate, 'pem'> | undefined
+  /** True if a newer certificate is due, or not in force yet. */
+  readonly isPending: boolean
+  /** The balancers that have this certificate. */
+  readonly balancers: readonly string[]
+  /** The balancer that orders a certificate now. */
+  readonly orderedBy: string | undefined
+  /** `by`: the balancer that had the problem. `retryInMs`: the time until the next order. */
+  readonly problem: (OrderProblem & { readonly by: string; readonly retryInMs?: number }) | undefined
+}
+
+interface CertificatesDeps extends Deps, OrderDeps {
+  /** The name of this balancer. */
+  readonly node: string
+  readonly files: CertificateFiles
+  /** The secret of the account. Undefined: this balancer has an account of its own. */
+  readonly balancerKey: Uint8Array | undefined
+  /** Writes into the history. */
+  readonly record: (record: {
+    actor: string
+    command: string
+    outcome: string
+    refusal?: string
+  }) => void
+  /**
+   * Asks the other balancers for their `sharedState`. Never rejects.
+   * @returns `answer`: undefined if none has come. `isJoining`: this node still looks for its cluster
+   */
+  readonly askOthers: () => Promise<{
+    asked: readonly { name: string; ip: string; answer: unknown }[]
+    isJoining: boolean
+  }>
+}
+
+/** The last answer of another balancer. It stays while that balancer is silent. */
+export interface LastKnown {
+  /** Negative if this balancer's clock is behind. */
+  readonly aheadMs: number
+  /** Maps a host name to the end of the certificate in that balancer's HAProxy. */
+  readonly endsAtMs: ReadonlyMap<string, number>
+  readonly isSilent?: boolean
+}
+
+/** Gives HAProxy the texts of files, by their paths. Does nothing if it already has them. */
+type UpdateHaproxy = (texts: ReadonlyMap<string, string>) => Promise<void>
+
+const PASS_INTERVAL_MS_MIN = 1_000
+const PASS_INTERVAL_MS_MAX = 30_000
+const SELF_CHECK_INTERVAL_MS = 10_000
+/** A balancer that does not answer may be ordering. After this time, orders no longer wait for it. */
+const SILENCE_MS_MAX = 20_000
+const CA_BYTES_MAX = 2 ** 20
+const RECORDED_MAX = 1_000
+const FIRST_ORDER =
+  "no earlier certificate is saved. If this line comes at each start, state_dir gets lost: put it on a disk or a named volume. Let's Encrypt signs only five certificates a week for one name"
+
+/**
+ * Keeps a valid certificate for each host name, together with the other balancers. There is no leader.
+ * Each pass copies newer certificates from the others, saves them, and gives them to HAProxy. If one is
+ * still due then, this balancer orders it.
+ */
+export class Certificates {
+  readonly #deps: CertificatesDeps
+  readonly #states = new Map<string, HostState>()
+  /** The names in HAProxy's configuration. `#states` can also have those of its next configuration. */
+  #hosts: readonly string[] = []
+  #settings: AcmeSettings
+  /** The last answer of each other balancer. */
+  #others: ReadonlyMap<string, SharedState> = new Map()
+  /** By balancer: how far this one's clock was ahead at the last answer, and the ends of its certificates by host name. */
+  readonly #lastKnown = new Map<string, LastKnown>()
+  /** The time since which orders wait for a balancer that does not answer (`clock.nowMs`). */
+  #silentSinceMs: number | undefined
+  #haveAllAnswered = true
+  /** The account of an earlier balancer key, while certificates of it are in use. */
+  #formerAccount: Account | undefined
+  /** Reads and refusals that the history has. Each pass repeats them. */
+  readonly #recorded = new Set<string>()
+  #silent: readonly string[] = []
+  #ordering: { readonly host: string; readonly stop: AbortController; done?: Promise<void> } | undefined
+  /** Why this balancer cannot save its files, or give them to HAProxy. */
+  #ownProblem: OrderProblem | undefined
+  #changedAtMs: number
+  #wake = new AbortController()
+
+  constructor(settings: AcmeSettings, deps: CertificatesDeps) {
+    this.#deps = deps
+    this.#settings = this.#withAccount(settings)
+    this.#changedAtMs = deps.clock.nowMs()
+  }
+
+  /**
+   * Call this before HAProxy gets new host names. Reads their certificates from the disk. If one is missing
+   * or due, copies it from the other balancers. Orders nothing.
+   * @param beforeAsking is awaited before the other balancers are asked
+   * @throws the system's error if a file cannot be read
+   */
+  async prepare(
+    hosts: readonly string[],
+    settings: AcmeSettings,
+    beforeAsking?: () => Promise<void>,
+  ): Promise<void> {
+    const { files, clock } = this.#deps
+    const { directory, ca } = this.#withAccount(settings)
+    const added: HostState[] = []
+    await files.putDamagedAside(hosts, this.#deps.log)
+    for (const host of hosts.filter(host => !this.#states.has(host))) {
+      const { certificate, attempt } = await files.read(host)
+      added.push(new HostState(host, directory, certificate, attempt))
+    }
+    for (const state of added) this.#states.set(state.host, state)
+    if (added.some(state => state.isDue(clock.wallMs()))) {
+      await beforeAsking?.()
+      await this.#copyFromOthers(ca)
+    }
+    if (added.length === 0) return
+    const { problem } = await this.#save()
+    if (problem === undefined) for (const state of added) state.inForce = state.certificate
+  }
+
+  /** Sets the names that HAProxy has now. `prepare` must have seen them. */
+  configure(hosts: readonly string[], configured: AcmeSettings): void {
+    const settings = this.#withAccount(configured)
+    const isOrderWanted =
+      hosts.includes(this.#ordering?.host ?? '') && isDeepStrictEqual(settings, this.#settings)
+    if (!isOrderWanted) this.#ordering?.stop.abort()
+    this.#hosts = hosts
+    this.#settings = settings
+    for (const state of this.#states.values()) {
+      state.authority = settings.directory
+      if (!hosts.includes(state.host)) this.#states.delete(state.host)
+    }
+    this.wake()
+  }
+
+  /** Tries failed orders again soon, because an operator may have repaired something. */
+  requestRetry(): void {
+    for (const state of this.#states.values()) state.requestRetry()
+    this.wake()
+  }
+
+  /** Requests a pass. */
+  wake(): void {
+    this.#changedAtMs = this.#deps.clock.nowMs()
+    this.#wake.abort()
+  }
+
+  /** Runs passes until `signal` aborts. Never rejects. */
+  async run(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    signal.addEventListener('abort', () => this.wake())
+    // In this time, a restarted agent finds its former cluster.
+    await sleep(clock, PASS_INTERVAL_MS_MIN, signal).catch(() => undefined)
+    while (!signal.aborted) {
+      this.#wake = new AbortController()
+      const startedAtMs = clock.wallMs()
+      if (this.#hosts.length > 0) await this.#pass(updateHaproxy, signal)
+      await sleep(clock, this.#passIntervalMs(startedAtMs), this.#wake.signal).catch(() => undefined)
+    }
+    this.#ordering?.stop.abort()
+    await this.#ordering?.done
+  }
+
+  /** Returns the `sharedState` for a balancer. The history tells once which keys an address has got. */
+  shareWith(ip: string): SharedState {
+    for (const { host, certificate } of this.#states.values())
+      if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate)
+    return this.sharedState()
+  }
+
+  /** Returns what the other balancers may copy. */
+  sharedState(): SharedState {
+    const hosts = [...this.#states.values()].map(({ host, certificate, inForce, attempt }) => {
+      return { host, pem: certificate?.pem, inForce: inForce?.fingerprint, attempt }
+    })
+    const { node, clock } = this.#deps
+    return { node, nowMs: clock.wallMs(), ordering: this.#ordering?.host, hosts }
+  }
+
+  status(): CertificateStatus[] {
+    const { node, files, clock } = this.#deps
+    return this.#wantedStates().map(state => {
+      const { host, inForce: certificate } = state
+      const others = [...this.#others].filter(([, { hosts }]) =>
+        hosts.some(({ inForce }) => inForce === certificate?.fingerprint),
+      )
+      const balancers = certificate === undefined ? [] : [node, ...others.map(([name]) => name)].sort()
+      const orderedBy = this.#ordering?.host === host ? node : this.#otherOrdering(host)
+      const problem = orderedBy === undefined ? this.#shownProblem(state) : undefined
+      const isPending = state.isDue(clock.wallMs()) || certificate !== state.certificate
+      return { host, path: files.pemPath(host), certificate, isPending, balancers, orderedBy, problem }
+    })
+  }
+
+  /** Returns what each other balancer has said last. */
+  lastKnown(): [balancer: string, LastKnown][] {
+    return [...this.#lastKnown].map(([name, known]) => [
+      name,
+      { ...known, isSilent: !this.#others.has(name) },
+    ])
+  }
+
+  /** Returns the balancers that have not answered for a while. They may order the same certificates. */
+  silentBalancers(): readonly string[] {
+    return this.#hosts.length === 0 || this.#waitsForAnswer() ? [] : this.#silent
+  }
+
+  #shownProblem(state: HostState): CertificateStatus['problem'] {
+    const { node, clock } = this.#deps
+    if (this.#ownProblem !== undefined) return { ...this.#ownProblem, by: node }
+    const problem = state.isDue(clock.wallMs()) ? state.problem(node) : undefined
+    return problem && { ...problem, retryInMs: Math.max(0, state.nextOrderMs(node) - clock.wallMs()) }
+  }
+
+  async #pass(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    await this.#copyFromOthers()
+    if (signal.aborted) return
+    const { account, problem: diskProblem } = await this.#save()
+    const haproxyProblem = account && (await this.#putInForce(account, updateHaproxy))
+    this.#setOwnProblem(haproxyProblem ?? diskProblem)
+    if (account === undefined || diskProblem !== undefined) return
+    const due = this.#wantedStates().filter(state => state.isDue(clock.wallMs()))
+    await Promise.all(due.map(state => this.#selfCheck(state, account, signal)))
+    const next = due.find(state => this.#mayOrder(state))
+    if (next === undefined || this.#ordering !== undefined || signal.aborted) return
+    this.#ordering = { host: next.host, stop: new AbortController() }
+    this.#ordering.done = this.#orderUnlessAnotherDoes(next, account, this.#ordering.stop.signal)
+    this.#changedAtMs = clock.nowMs()
+  }
+
+  /** @param ca the setting `acme.ca` */
+  async #copyFromOthers(ca = this.#settings.ca): Promise<void> {
+    const { clock, askOthers } = this.#deps
+    const { asked, isJoining } = await askOthers()
+    const ownRoots = ca === undefined ? '' : await readRegularFile(ca, CA_BYTES_MAX).catch(() => '')
+    const others = new Map<string, SharedState>()
+    for (const { name, ip, answer } of asked) {
+      const { data: other } = sharedStateSchema.safeParse(answer)
+      if (other?.node !== name) continue
+      others.set(name, other)
+      if (other.ordering !== undefined) this.#changedAtMs = clock.nowMs()
+      for (const shared of other.hosts) {
+        this.#copyCertificate(shared, `${name} at ${ip}`, ownRoots)
+        this.#states.get(shared.host)?.mergeAttempt(shared, clock.wallMs() - other.nowMs)
+      }
+      this.#remember(other)
+    }
+    this.#others = others
+    for (const state of this.#states.values()) state.correctTimes(clock.wallMs())
+    this.#silent = asked.map(({ name }) => name).filter(name => !others.has(name))
+    this.#haveAllAnswered = this.#silent.length === 0 && !isJoining
+    // Any member can claim to be a balancer, and come and go. So a due order waits only once.
+    if (!this.#haveAllAnswered) this.#silentSinceMs ??= clock.nowMs()
+    else if (!this.#wantedStates().some(state => this.#isOrderDue(state)))
+      this.#silentSinceMs = undefined
+  }
+
+  #remember({ node, nowMs, hosts }: SharedState): void {
+    const ends = hosts.flatMap(({ host, inForce }) => {
+      const { certificate, inForce: own } = this.#states.get(host) ?? {}
+      const same = [certificate, own].find(
+        known => inForce !== undefined && known?.fingerprint === inForce,
+      )
+      const endsAtMs = same?.endsAtMs ?? this.#lastKnown.get(node)?.endsAtMs.get(host)
+      return endsAtMs === undefined ? [] : [[host, endsAtMs] as const]
+    })
+    if (this.#lastKnown.size >= RECORDED_MAX) this.#lastKnown.clear()
+    this.#lastKnown.set(node, { aheadMs: this.#deps.clock.wallMs() - nowMs, endsAtMs: new Map(ends) })
+  }
+
+  /** Takes a newer certificate if a known authority has signed it, or the authority of the own one. */
+  #copyCertificate(shared: SharedHost, from: string, ownRoots: string): void {
+    const state = this.#states.get(shared.host)
+    const newer = state?.newerCertificate(shared)
+    if (state === undefined || newer === undefined) return
+    const { host, certificate: own } = state
+    if (!isSignedBy(newer, [own?.pem ?? '', ownRoots, ...tls.rootCertificates])) {
+      const refusal = 'no known authority has signed it. If it is yours, add its root to acme.ca'
+      return this.#recordOnce(from, 'copy', host, newer, refusal)
+    }
+    state.certificate = newer
+    this.#deps.log.info({ host, from }, 'copied a certificate')
+    this.#recordOnce(from, 'copy', host, newer)
+  }
+
+  #recordOnce(
+    actor: string,
+    verb: string,
+    host: string,
+    certificate: Certificate,
+    refusal?: string,
+  ): void {
+    const outcome = refusal === undefined ? 'done' : `refused: ${refusal}`
+    const command = `${verb} certificate ${host} (${certificate.fingerprint.slice(0, 11)}) with its key`
+    const id = [actor, verb, certificate.fingerprint, outcome].join()
+    if (this.#recorded.has(id)) return
+    if (this.#recorded.size >= RECORDED_MAX) this.#recorded.clear()
+    this.#recorded.add(id)
+    this.#deps.record({ actor, command, outcome, ...(refusal && { refusal }) })
+  }
+
+  /**
+   * Adds the account to the authority's URL, after a `#`. So after a new balancer key, all certificates
+   * are those of another authority, and are replaced: who had the old key, has their keys, too.
+   */
+  #withAccount(settings: AcmeSettings): AcmeSettings {
+    const secret = this.#sharedSecret()
+    if (secret === undefined) return settings
+    return {
+      ...settings,
+      directory: `${settings.directory}#${accountOf(secret).thumbprint.slice(0, 8)}`,
+    }
+  }
+
+  #sharedSecret(): string | undefined {
+    const { balancerKey } = this.#deps
+    return balancerKey && Buffer.from(balancerKey).toString('base64')
+  }
+
+  /** Writes the files that differ. Never throws: the next pass tries again. */
+  async #save(): Promise<{ account?: Account | undefined; problem?: OrderProblem }> {
+    const { files } = this.#deps
+    const states = [...this.#states.values()]
+    let account: Account | undefined
+    try {
+      await files.putDamagedAside(
+        states.map(({ host }) => host),
+        this.#deps.log,
+      )
+      const saved = await files.readSecret()
+      const known = this.#sharedSecret() ?? saved
+      const secret = known ?? randomBytes(32).toString('base64')
+      if (known === undefined) await files.saveSecret(secret) // an account must not get lost
+      account = accountOf(secret)
+      const isOutdated = ({ certificate, authority }: HostState) =>
+        certificate !== undefined && certificate.authority !== authority
+      const isMoving = saved !== undefined && saved !== secret && states.some(isOutdated)
+      this.#formerAccount = isMoving ? accountOf(saved) : undefined
+      for (const [path, text] of files.textsFor(account.thumbprint, states))
+        await files.write(path, text)
+      await files.writePlaceholders(
+        states.filter(state => state.certificate === undefined).map(({ host }) => host),
+      )
+      for (const { host, attempt } of states) await files.saveAttempt(host, attempt)
+      if (!isMoving) await files.saveSecret(secret)
+      return { account }
+    } catch (failure) {
+      return { account, problem: makeProblem('acme-disk', messageOf(failure)) }
+    }
+  }
+
+  /** Gives HAProxy the newest certificates, also those that could not be saved. */
+  async #putInForce(
+    { thumbprint }: Account,
+    updateHaproxy: UpdateHaproxy,
+  ): Promise<OrderProblem | undefined> {
+    const states = this.#wantedStates()
+    const newest = states.map(({ certificate }) => certificate) // an order can end meanwhile
+    try {
+      await updateHaproxy(this.#deps.files.textsFor(thumbprint, states))
+      for (const [index, state] of states.entries()) state.inForce = newest[index]
+      return undefined
+    } catch (failure) {
+      return makeProblem('acme-not-loaded', messageOf(failure))
+    }
+  }
+
+  #setOwnProblem(problem: OrderProblem | undefined): void {
+    const isNew = problem !== undefined && problem.code !== this.#ownProblem?.code
+    this.#ownProblem = problem
+    if (!isNew) return
+    const failed =
+      problem.code === 'acme-disk'
+        ? 'cannot save the certificates'
+        : 'HAProxy has not taken the new certificates'
+    this.#changedAtMs = this.#deps.clock.nowMs()
+    this.#deps.log.warn({ reason: problem.detail }, `${failed}; trying again`)
+  }
+
+  async #selfCheck(state: HostState, { thumbprint }: Account, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    if (clock.wallMs() < (state.selfCheckAtMs ?? 0) + SELF_CHECK_INTERVAL_MS) return
+    const isWildcard = state.host.startsWith('*.') // the authority checks it in DNS
+    const result = isWildcard ? {} : await selfCheck(state.host, thumbprint, clock, signal)
+    state.recordSelfCheck(result, clock.wallMs())
+  }
+
+  /**
+   * `#ordering` is set, so other balancers can see that this one wants to order. Asks them once more. If
+   * another one wants the same host name, does not order. If both give up, jitter decides who tries first.
+   * Never rejects.
+   */
+  async #orderUnlessAnotherDoes(
+    state: HostState,
+    account: Account,
+    signal: AbortSignal,
+  ): Promise<void> {
+    await this.#copyFromOthers()
+    const mayOrder = this.#mayOrder(state) && !signal.aborted
+    if (mayOrder) await this.#order(state, account, signal)
+    this.#ordering = undefined
+    if (mayOrder) this.wake()
+  }
+
+  async #order(state: HostState, account: Account, signal: AbortSignal): Promise<void> {
+    const { files, clock, log, node } = this.#deps
+    const { host, certificate: replaces } = state
+    const settings = this.#settings
+    const attempt = state.beginAttempt(node, clock.wallMs())
+    const onOrder = async (order: Attempt['order']) => {
+      attempt.order = order
+      await files.saveAttempt(host, attempt).catch(() => undefined) // the next pass reports that
+    }
+    try {
+      // Without this file, an agent that crashes could order again and again.
+      await files.saveAttempt(host, attempt).catch((cause: unknown) => {
+        throw new OrderError('acme-disk', messageOf(cause), { cause })
+      })
+      log.info(
+        { host, authority: settings.directory, attempt: attempt.count },
+        'ordering a certificate',
+      )
+      if (replaces === undefined && attempt.count === 1)
+        log.info({ host, path: files.pemPath(host) }, FIRST_ORDER)
+      const { orderCertificate } = await import('./order.ts')
+      const request = {
+        host,
+        settings,
+        account,
+        formerAccount: this.#formerAccount,
+        replaces,
+        earlier: attempt.order,
+        onOrder,
+      }
+      const certificate = await orderCertificate(request, this.#deps, signal)
+      state.recordSuccess(certificate)
+      log.info({ host, until: new Date(certificate.endsAtMs).toISOString() }, 'got a certificate')
+    } catch (failure) {
+      if (signal.aborted) return // the next agent, or another balancer, continues the order
+      // `acme-client` throws errors of its own for answers that it does not expect.
+      const error =
+        failure instanceof OrderError ? failure : new OrderError('acme-bad-answer', messageOf(failure))
+      state.recordFailure(attempt, error, clock.wallMs())
+      log.warn(
+        { host, reason: error.problem.detail },
+        `an order has failed; to see more: muster why ${host}`,
+      )
+    }
+  }
+
+  #mayOrder(state: HostState): boolean {
+    if (this.#waitsForAnswer() || this.#otherOrdering(state.host) !== undefined) return false
+    return this.#isOrderDue(state)
+  }
+
+  #isOrderDue(state: HostState): boolean {
+    const { clock, node } = this.#deps
+    return state.isDue(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
+  }
+
+  #waitsForAnswer(): boolean {
+    const sinceMs = this.#haveAllAnswered ? undefined : this.#silentSinceMs
+    return sinceMs !== undefined && this.#deps.clock.nowMs() - sinceMs < SILENCE_MS_MAX
+  }
+
+  /**
+   * Returns half the time since the last change, from 1 s to 30 s, or the time until the next order. A
+   * jitter of ±0.5 s separates the passes of two balancers.
+   * @param lastPassAtMs the wall clock at the beginning of the last pass. An order may have become due during it
+   */
+  #passIntervalMs(lastPassAtMs: number): number {
+    const { clock, random, node } = this.#deps
+    const untilOrdersMs = this.#wantedStates()
+      .map(state => Math.max(state.certificate?.renewAtMs ?? 0, state.nextOrderMs(node)))
+      .filter(atMs => atMs > lastPassAtMs)
+      .map(atMs => atMs - clock.wallMs())
+    const quietMs = clock.nowMs() - this.#changedAtMs
+    const intervalMs = Math.min(PASS_INTERVAL_MS_MAX, quietMs / 2, ...untilOrdersMs)
+    return Math.max(PASS_INTERVAL_MS_MIN, intervalMs) + (random.float() - 0.5) * PASS_INTERVAL_MS_MIN
+  }
+
+  #wantedStates(): HostState[] {
+    return this.#hosts.flatMap(host => this.#states.get(host) ?? [])
+  }
+
+  #otherOrdering(host: string): string | undefined {
+    return [...this.#others].find(([, { ordering }]) => ordering === host)?.[0]
+  }
+}

@@ -1,0 +1,61 @@
+import { Resolver } from 'node:dns/promises'
+import { type Clock, messageOf, probe } from '../../../base/tools/index.ts'
+import { makeProblem, type SelfCheck } from '../problem.ts'
+
+const TIMEOUT_MS = 3_000
+const ADDRESSES_MAX = 16
+const TOKEN = 'muster-self-check'
+
+/**
+ * Does what the authority will do: asks port 80 of the host's addresses for the answer to a challenge.
+ * Never throws.
+ * @returns no problem if one address has the right answer, and none has a wrong one. An address that does
+ * not answer is ignored then, because one balancer may be down
+ */
+export async function selfCheck(
+  host: string,
+  thumbprint: string,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<SelfCheck> {
+  const options = { timeoutMs: TIMEOUT_MS, clock, signal }
+  const askAddress = async (ip: string) => {
+    const path = `/.well-known/acme-challenge/${TOKEN}`
+    const target = { kind: 'http', ip, port: 80, path, host } as const
+    const { code, body, failure, problem = '' } = await probe(target, { ...options, bodyCharsMax: 200 })
+    if (body === `${TOKEN}.${thumbprint}`) return undefined
+    if (code !== undefined) return makeProblem('acme-wrong-answer', `status ${code}`, ip)
+    return makeProblem('acme-no-answer', failure === 'refused' ? 'connection refused' : problem, ip)
+  }
+  try {
+    const addresses = await addressesOf(host, options)
+    const problems = await Promise.all(addresses.slice(0, ADDRESSES_MAX).map(askAddress))
+    const otherServer = problems.find(problem => problem?.code === 'acme-wrong-answer')
+    const ip = addresses[problems.indexOf(undefined)]
+    return { problem: otherServer ?? (ip === undefined ? problems[0] : undefined), ip }
+  } catch (failure) {
+    return { problem: makeProblem('acme-no-address', messageOf(failure)) }
+  }
+}
+
+/**
+ * Asks DNS itself, as the authority does. `dns.lookup` would also read /etc/hosts, and names without an
+ * answer would block its threads for all other names.
+ * @throws the resolver's error
+ */
+async function addressesOf(
+  host: string,
+  { clock, signal }: { clock: Clock; signal: AbortSignal },
+): Promise<string[]> {
+  const resolver = new Resolver()
+  const cancel = () => resolver.cancel()
+  const timer = clock.after(TIMEOUT_MS, cancel)
+  signal.addEventListener('abort', cancel)
+  const [v4, v6] = await Promise.allSettled([resolver.resolve4(host), resolver.resolve6(host)])
+  timer.cancel()
+  signal.removeEventListener('abort', cancel)
+  const addresses = [v4, v6].flatMap(result => (result.status === 'fulfilled' ? result.value : []))
+  if (addresses.length > 0) return addresses
+  const code = v4.status === 'rejected' ? (v4.reason as NodeJS.ErrnoException).code : undefined
+  throw new Error(code === 'ECANCELLED' ? 'no answer in time' : (code ?? 'no record'))
+}

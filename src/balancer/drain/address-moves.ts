@@ -1,0 +1,68 @@
+/** Shows the shared addresses on any host, and lets operators move them. */
+import {
+  type AddressList,
+  type AddressMoved,
+  KeyNeededError,
+  NotFoundError,
+  RefusedError,
+  type RequestOf,
+} from '../../cluster/api/index.ts'
+import { messageOf } from '../../base/tools/index.ts'
+import { otherBalancers } from '../../cluster/tags/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
+import { addressSentence } from '../vip/sentences.ts'
+
+/** This many balancers are asked. Each knows all addresses, but more than one is needed, because one may be dead, or share none. */
+const BALANCERS_ASKED_MAX = 4
+
+/**
+ * Asks balancers for the shared addresses.
+ * @throws NotFoundError if none has told an address, and one has not answered
+ */
+export async function askForAddresses(serf: Engine, peers: Peers): Promise<AddressList> {
+  const failures: string[] = []
+  const asking = otherBalancers(serf)
+    .slice(0, BALANCERS_ASKED_MAX)
+    .map(async node => {
+      const list = await peers.ask(node, 'GET /v1/addresses', {}).catch((failure: unknown) => {
+        // Without a ring key, nobody can be asked, and nobody shares an address.
+        if (!(failure instanceof KeyNeededError)) failures.push(messageOf(failure))
+      })
+      if (!list?.addresses.length) throw new NotFoundError(`${node} tells no address`)
+      return list
+    })
+  const first = await Promise.any(asking).catch(() => undefined)
+  if (first !== undefined || failures.length === 0) return first ?? { addresses: [] }
+  throw new NotFoundError(`cannot ask the balancers for their shared addresses: ${failures[0]}`)
+}
+
+/**
+ * Hands over an address that this balancer holds.
+ * @throws NotFoundError, RefusedError. The address has not moved then
+ */
+export async function moveAddress(
+  node: string,
+  addresses: SharedAddresses | undefined,
+  { address: ip, to, yes = false, 'dry-run': isDryRun }: RequestOf<'POST /v1/move-address'>,
+): Promise<AddressMoved> {
+  const status = addresses?.status().find(shared => shared.ip === ip)
+  if (addresses === undefined || status === undefined)
+    throw new NotFoundError(`${node} does not share the address ${ip}; see balancer.address`)
+  if (to === node && status.active.includes(node)) return { ip, from: node, to }
+  const request = { ip, to, isForced: yes }
+  const checked = addresses.checkMove(request)
+  if ('code' in checked) throw toRefusedError(checked)
+  if (isDryRun) return { ip, from: node, ...checked }
+  const moved = await addresses.move(request).catch((failure: unknown) => {
+    throw failure instanceof MoveRefusedError ? toRefusedError(failure.refusal) : failure
+  })
+  return { ip, from: node, to: moved.to }
+}
+
+function toRefusedError(refusal: MoveRefusal): RefusedError {
+  const canBeForced = ['move-breaks', 'move-to-worse', 'move-running'].includes(refusal.code)
+  const hint = canBeForced ? '; to move it anyway: --yes' : ''
+  return new RefusedError(`${refusal.ip} has not moved: ${addressSentence(refusal)}${hint}`, refusal)
+}

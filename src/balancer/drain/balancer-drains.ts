@@ -1,0 +1,417 @@
+import { type Handlers, NotFoundError, type OwnDrain, type RequestOf } from '../../cluster/api/index.ts'
+import {
+  type Address,
+  type Clock,
+  formatAddress,
+  groupBy,
+  isLoopback,
+  type Log,
+  MusterError,
+  type Timer,
+} from '../../base/tools/index.ts'
+import {
+  appliesTo,
+  type DrainRecord,
+  isServerName,
+  memberOf,
+  type NamedServer,
+  type Reason,
+  STICKY_SESSION_MS,
+  type WantedServer,
+} from '../pool/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
+import { DrainExpiry } from './drain-expiry.ts'
+import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
+import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
+import { type BalancerForDrains, PoolAnswers, type PoolServer } from './pool-answers.ts'
+import {
+  LEAVE_CALL,
+  POOL_CALL,
+  SERVICE_CALL,
+  type ServiceDrainAnswer,
+  type ServiceDrainRequest,
+} from './queries.ts'
+import { remainingReplicas } from './replaced-first.ts'
+import type { ServerCounts } from './sentences.ts'
+
+interface BalancerDrainsDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: Peers
+  readonly state: SharedState
+  readonly journal?: Pick<Journal, 'append'>
+}
+
+/**
+ * When all live servers of a pool have been drained for this long, the pool's drains are
+ * suspended. The delay gives a new server time to pass its checks. Meanwhile, HTTP requests can
+ * wait.
+ */
+const ALL_DRAINED_MS = 5_000
+/**
+ * A sticky pool binds clients to a server. Such a client may send its next request soon, so the
+ * server counts as in use for this long after a request.
+ */
+const STICKY_CLIENTS_MS = 5_000
+const REFRESH_MS = 1_000
+
+type ServerUse = Pick<OwnDrain, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
+  Pick<ServiceDrainAnswer, 'quietMs' | 'tunnels'>
+
+/** Applies the operators' drains on this balancer, and tells how far they are. */
+export class BalancerDrains {
+  readonly #deps: BalancerDrainsDeps
+  readonly #balancer: BalancerForDrains
+  readonly #drains: Drains
+  readonly #expiry: DrainExpiry
+  readonly #poolAnswers: PoolAnswers
+  /** Pool → clock time since which all its live servers have been drained. */
+  readonly #allDrainedSinceMs = new Map<string, number>()
+  /** Pools in which drained servers take traffic, because all live servers are drained. */
+  #poolsWithSuspendedDrains: ReadonlySet<string> = new Set()
+  #timer: Timer | undefined
+  #addresses: AddressesForDrains | undefined
+
+  constructor(balancer: BalancerForDrains, deps: BalancerDrainsDeps) {
+    this.#balancer = balancer
+    this.#deps = deps
+    this.#drains = new Drains(deps)
+    this.#expiry = new DrainExpiry(this.#drains, deps)
+    const isAvailable = (server: PoolServer) => this.#isAvailable(server)
+    this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
+  }
+
+  /** Follows the drains, and answers queries. @returns a function that stops both */
+  start(): () => void {
+    const { peers } = this.#deps
+    const stops = [
+      this.#drains.onChange(changes => this.#apply(changes)),
+      peers.answer(LEAVE_CALL, async server => ({
+        poolBelowMinimum: this.#findPoolBelowMinimumWithout({ server }),
+      })),
+      peers.answer(POOL_CALL, request => this.#poolAnswers.answer(this.#asInHaproxy(request))),
+      peers.answer(SERVICE_CALL, request => this.#answerService(this.#asInHaproxy(request))),
+    ]
+    this.#scheduleRefresh()
+    return () => {
+      this.#timer?.cancel()
+      for (const stop of stops) stop()
+    }
+  }
+
+  /** Returns the handlers that `OperatorDrains` asks, from any node. */
+  handlers(): Partial<Handlers> {
+    return {
+      'GET /v1/own-drain': target => this.#answerOperator(target),
+      'POST /v1/own-drain': request => this.#admit(request),
+    }
+  }
+
+  /** Lets operators drain a balancer that shares addresses. The addresses start later, because they follow the drains. */
+  setAddresses(addresses: AddressesForDrains): void {
+    this.#addresses = addresses
+  }
+
+  /** Services no longer wait for their turn because of this balancer, because it stops. */
+  stopTurns(): void {
+    this.#poolAnswers.stopTurns()
+  }
+
+  /** Returns the drains in force, also those of servers that are gone. */
+  active(): readonly DrainRecord[] {
+    return this.#drains.all()
+  }
+
+  /** Calls the listener when `active()` changes. @returns a function that removes the listener */
+  onChange(listener: () => void): () => void {
+    return this.#drains.onChange(() => listener())
+  }
+
+  /** True if drained servers of the pool take traffic, because it has no other live server. */
+  isSuspendedIn(pool: string): boolean {
+    return this.#poolsWithSuspendedDrains.has(pool)
+  }
+
+  markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
+    if (this.active().length === 0) return servers
+    this.#updateSuspendedDrains()
+    return servers.map(server => {
+      const record = this.#effectiveDrainOf(server)
+      return record === undefined ? server : { ...server, state: 'draining', drain: reasonOf(record) }
+    })
+  }
+
+  /** Explains the drain of a server, also if it is suspended. */
+  reasonFor(server: NamedServer): Reason | undefined {
+    const effectiveDrain = this.#effectiveDrainOf(server)
+    const record = effectiveDrain ?? this.active().find(drain => appliesTo(drain, server))
+    if (record === undefined) return undefined
+    const isSuspended = effectiveDrain === undefined
+    if (isSuspended && this.#isReplacedFirst(record, server)) return { code: 'emptied', by: record.by }
+    return {
+      ...reasonOf(record),
+      since: new Date(record.atMs).toISOString(),
+      ...(isSuspended ? { heldBack: server.pool } : { undo: record.server }),
+    }
+  }
+
+  /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
+  #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
+    const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
+    return this.active().find(
+      drain =>
+        appliesTo(drain, server) &&
+        (drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server))),
+    )
+  }
+
+  /** True if the drain is for a whole host that has replicas in this pool. The host drains each one when it is replaced. */
+  #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
+    return this.#replicasBehind(target, server).length > 0
+  }
+
+  #replicasBehind(target: DrainTarget, server: NamedServer) {
+    if (target.server !== memberOf(server)) return []
+    return remainingReplicas({ server: target.server, pool: server.pool }, this.#deps.serf.members())
+  }
+
+  /** Checks the minimum and stores the drain in one step. So of two drains at once, the second one counts the first. */
+  async #admit(request: RequestOf<'POST /v1/own-drain'>): Promise<OwnDrain> {
+    const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
+    if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
+      throw new NotFoundError('no server or pool can have this name; nothing is drained')
+    const target = { server, pool }
+    const current = this.#drains.find(target)
+    const isNew = current === undefined || (forced && !current.forced)
+    const poolBelowMinimum = forced ? undefined : this.#findPoolBelowMinimumWithout(target)
+    if (isNew && poolBelowMinimum === undefined) {
+      const atMs = Math.floor(this.#deps.clock.wallMs())
+      const deadlineMs = waitMs === undefined ? undefined : atMs + waitMs
+      await this.#drains.set({ ...target, by, atMs, deadlineMs, reason, forced })
+    }
+    return { ...(await this.#answerOperator(target)), poolBelowMinimum }
+  }
+
+  async #answerOperator(target: DrainTarget): Promise<OwnDrain> {
+    const servers = this.#poolServers().filter(server => appliesTo(target, server))
+    const poolBelowMinimum = this.#findPoolBelowMinimumWithout(target)
+    const record = this.#drains.find(target)
+    const suspendedIn = servers.find(({ pool }) => this.#poolsWithSuspendedDrains.has(pool))?.pool
+    const use = this.#serverUse(servers.map(formatAddress), servers, { phase: 'drain', withAges: true })
+    const { sessions, oldestMs, getsNewClients, hasStickyClients } = await use.catch(unknownUse)
+    return {
+      servers: servers.length,
+      sessions,
+      oldestMs,
+      getsNewClients,
+      hasStickyClients,
+      drainedAtMs: record?.atMs,
+      suspendedIn: record?.forced === false ? suspendedIn : undefined, // forced: never suspended
+      poolBelowMinimum,
+      ...this.#addressAnswer(target, record === undefined),
+    }
+  }
+
+  /** Replicas that other hosts will replace first do not count as lost. */
+  #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
+    return this.#findPoolBelowMinimum(
+      server =>
+        this.#isAvailable(server) &&
+        appliesTo(target, server) &&
+        !this.#replicasBehind(target, server).some(({ hasOtherPlace }) => hasOtherPlace),
+    )
+  }
+
+  #addressAnswer({ server, pool }: DrainTarget, checksMove: boolean): Partial<OwnDrain> {
+    if (this.#addresses === undefined || pool !== undefined) return {}
+    const isOwn = server === this.#deps.serf.local().name
+    return {
+      addresses: addressUseOf(this.#addresses.status(), server),
+      moveRefusal: isOwn && checksMove ? findMoveRefusal(this.#addresses, server) : undefined,
+    }
+  }
+
+  /**
+   * Reports whether a stopping service is in use.
+   * @throws MusterError if HAProxy does not answer
+   */
+  async #answerService({
+    phase,
+    withTunnels,
+    ...address
+  }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
+    const matches = ({ ip, port }: PoolServer) => ip === address.ip && port === address.port
+    const servers = this.#poolServers().filter(matches)
+    // `matches` ignores the state, because the service may already be draining.
+    const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
+    const { quietMs = STICKY_SESSION_MS, ...use } = await this.#serverUse(
+      [formatAddress(address)],
+      servers,
+      { phase, withAges: false, withTunnels: withTunnels === true },
+    )
+    const isSticky = servers.some(({ pool }) => this.#balancer.isSticky(pool))
+    // While new clients can come, 1 request counts as open, so that the service is not stopped.
+    const sessions = use.getsNewClients ? Math.max(1, use.sessions) : use.sessions
+    return {
+      sessions,
+      hasStickyClients: use.hasStickyClients,
+      tunnels: use.getsNewClients ? undefined : use.tunnels,
+      poolBelowMinimum,
+      quietMs: isSticky ? Math.min(quietMs, STICKY_SESSION_MS) : undefined,
+    }
+  }
+
+  /** Sums up how HAProxy uses these addresses and their servers. */
+  async #serverUse(
+    addresses: readonly string[],
+    servers: readonly PoolServer[],
+    {
+      phase,
+      withAges,
+      withTunnels,
+    }: Pick<ServiceDrainRequest, 'phase' | 'withTunnels'> & { readonly withAges: boolean },
+  ): Promise<ServerUse> {
+    if (addresses.length === 0) return { sessions: 0, getsNewClients: false, hasStickyClients: false }
+    const byAddress = await this.#balancer.countRequests(
+      [...new Set(addresses)],
+      withAges ? 'ages' : undefined,
+    )
+    const usages = [...byAddress.values()]
+    const ages = usages.flatMap(({ agesMs }) => agesMs)
+    const long = withTunnels === true ? await this.#balancer.longSessions() : undefined
+    const names = usages.flatMap(usage => [...usage.servers.keys()])
+    // Clients of a sticky pool may still use their server in phase `drain`, but not in `out`.
+    const allowsStickyClients = phase === 'drain'
+    const allowedStates = allowsStickyClients ? ['drain', 'maint'] : ['maint']
+    const servesStickyClients = (server: PoolServer) => {
+      const { isReachable, quietMs } = byAddress.get(formatAddress(server)) ?? {}
+      const isInUse = isReachable === true && quietMs !== undefined && quietMs < STICKY_CLIENTS_MS
+      return isInUse && this.#balancer.isSticky(server.pool)
+    }
+    return {
+      sessions: usages.reduce((sum, usage) => sum + usage.sessions, 0),
+      ...(long && { tunnels: names.reduce((sum, name) => sum + (long.get(name)?.tunnels ?? 0), 0) }),
+      oldestMs: ages.length === 0 ? undefined : ages.reduce((a, b) => Math.max(a, b)),
+      quietMs: usages[0]?.quietMs, // a service asks about one address
+      getsNewClients:
+        usages.some(usage => (allowsStickyClients ? usage.isOpen : usage.isReachable)) ||
+        servers.some(({ state }) => !allowedStates.includes(state)),
+      hasStickyClients: allowsStickyClients && servers.some(servesStickyClients),
+    }
+  }
+
+  /** Services name themselves by the address of their host. But HAProxy may reach those of this host on loopback. */
+  #asInHaproxy<T extends Address>(request: T): T {
+    const { name, ip } = this.#deps.serf.local()
+    if (request.ip !== ip) return request
+    const own = this.#poolServers().find(
+      server => isLoopback(server.ip) && server.port === request.port && memberOf(server) === name,
+    )
+    return { ...request, ip: own?.ip ?? ip }
+  }
+
+  #poolServers(): PoolServer[] {
+    const { pools } = this.#balancer.status()
+    return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
+  }
+
+  /** A server is unavailable as soon as its drain is stored, so that the next drain cannot leave too few servers. */
+  #isAvailable(server: PoolServer): boolean {
+    return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
+  }
+
+  #findPoolBelowMinimum(wouldBeDrained: (server: PoolServer) => boolean): ServerCounts | undefined {
+    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
+      const min = this.#balancer.minServers(pool)
+      const drained = servers.filter(wouldBeDrained).length
+      const kept = servers.filter(server => this.#isAvailable(server) && !wouldBeDrained(server)).length
+      if (drained > 0 && kept < min) return { pool, has: kept + drained, drained, min }
+    }
+    return undefined
+  }
+
+  #apply(changes: readonly DrainChange[]): void {
+    for (const change of changes) {
+      this.#record(change)
+      if (change.after !== undefined || change.writer === undefined) continue
+      // `muster drain --undo` also brings back the servers of a failed member, which may have no drain.
+      for (const server of this.#poolServers())
+        if (appliesTo(change.target, server)) this.#balancer.readmit(server.pool, formatAddress(server))
+    }
+    this.#balancer.updateServers()
+  }
+
+  #record({ target: { server, pool }, before, after, writer }: DrainChange): void {
+    const { log, journal } = this.#deps
+    if (before === undefined && after === undefined) return
+    const by = after?.by ?? writer ?? 'the limit of the shared state'
+    const what = after === undefined ? `drain undone by ${by}` : `drained by ${by}`
+    const reason = after?.reason
+    log.info({ server, pool, reason, by }, after ? 'an operator drains a server' : 'a drain ends')
+    journal?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
+  }
+
+  /** @returns true if the list of pools with suspended drains has changed */
+  #updateSuspendedDrains(): boolean {
+    const { clock, log, journal } = this.#deps
+    const nowMs = clock.nowMs()
+    const before = this.#poolsWithSuspendedDrains
+    const suspended = new Set<string>()
+    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
+      if (!this.#shouldSuspendDrains(pool, servers)) {
+        this.#allDrainedSinceMs.delete(pool)
+        continue
+      }
+      const sinceMs = this.#allDrainedSinceMs.get(pool) ?? nowMs
+      this.#allDrainedSinceMs.set(pool, sinceMs)
+      if (nowMs - sinceMs < ALL_DRAINED_MS) continue
+      suspended.add(pool)
+      if (before.has(pool)) continue
+      const what = 'all live servers of the pool are drained, so they take traffic again'
+      log.warn({ pool }, what)
+      journal?.append({ kind: 'guard', guard: 'last server', what, pool })
+    }
+    this.#poolsWithSuspendedDrains = suspended
+    return suspended.size !== before.size || [...suspended].some(pool => !before.has(pool))
+  }
+
+  #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
+    const drains = this.active().filter(drain =>
+      servers.some(
+        server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
+      ),
+    )
+    const isDrained = (server: PoolServer) => drains.some(drain => appliesTo(drain, server))
+    const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
+    const isForced = drains.some(({ forced }) => forced)
+    const needsServer = this.#balancer.minServers(pool) > 0
+    return drains.length > 0 && !hasUndrainedServer && !isForced && needsServer
+  }
+
+  #scheduleRefresh(): void {
+    this.#timer = this.#deps.clock.after(REFRESH_MS, () => {
+      this.#refresh()
+      this.#scheduleRefresh()
+    })
+  }
+
+  #refresh(): void {
+    void this.#expiry.check(target => this.#poolServers().some(server => appliesTo(target, server)))
+    if (this.active().length > 0 && this.#updateSuspendedDrains()) this.#balancer.updateServers()
+  }
+}
+
+function reasonOf(record: DrainRecord) {
+  return { code: 'drained', by: record.by, note: record.reason } as const
+}
+
+/** Without HAProxy's answer, assumes that new clients still reach the server. */
+function unknownUse(failure: unknown): ServerUse {
+  if (!(failure instanceof MusterError)) throw failure
+  return { sessions: 0, getsNewClients: true, hasStickyClients: false }
+}

@@ -1,0 +1,127 @@
+/**
+ * Runs the API's drain commands, moves of addresses, and the check before a leave. Writes the outcomes to the
+ * journal.
+ */
+import { type Handlers, RefusedError } from '../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf } from '../../base/tools/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { SharedAddresses } from '../vip/index.ts'
+import { askForAddresses, moveAddress } from './address-moves.ts'
+import { type AddressesForDrains, findMoveRefusal, moveRefusalText } from './held-addresses.ts'
+import type { BalancerForDrains } from './pool-answers.ts'
+import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
+
+interface CommandDeps {
+  readonly node: string
+  readonly clock: Clock
+  readonly drains: OperatorDrains
+  readonly journal: Pick<Journal, 'append'>
+  readonly log: Log
+  /** Undefined if this node is not a balancer. */
+  readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
+  readonly addresses?: AddressesForDrains | undefined
+  /** Returns the setting `balancer.failover.drain`. */
+  readonly connectionWaitMs?: () => number | undefined
+}
+
+/** Returns the API's handlers for drains. The journal records each command that changes something. */
+export function drainCommands(deps: CommandDeps): Partial<Handlers> {
+  const { drains, node, balancer, log } = deps
+  return {
+    'POST /v1/drain': request =>
+      runAndRecord(deps, `drain ${request.server}`, request, () => drains.drain(request)),
+    'DELETE /v1/drain': request =>
+      runAndRecord(deps, `drain --undo ${request.server}`, request, () => drains.undo(request)),
+    'GET /v1/drains': ({ server, pool }) =>
+      drains.list(server === undefined ? undefined : { server, pool }),
+    'POST /v1/leave-check': request =>
+      runAndRecord(deps, `leave of ${node}`, request, async () => {
+        if (request.force)
+          log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')
+        else {
+          await drains.assertMayLeave(balancer?.status().pools ?? [])
+          assertAddressesMove(deps, request.yes)
+        }
+        const replacing = drains.servicesToReplace()
+        return {
+          leave: 'this node may leave',
+          ...(replacing.length > 0 && { replacing }),
+          ...handoverOf(deps),
+        } as const
+      }),
+  }
+}
+
+interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'journal'> {
+  readonly serf: Engine
+  readonly peers: Peers
+  /** Undefined if this node is not a balancer. */
+  readonly addresses: SharedAddresses | undefined
+}
+
+/** Returns the API's handlers for shared addresses. */
+export function addressCommands(deps: AddressDeps): Partial<Handlers> {
+  const { node, serf, peers, addresses } = deps
+  return {
+    // A question of another agent is never passed on, so it cannot go round.
+    'GET /v1/addresses': (_request, sender) => {
+      const own = addresses?.status() ?? []
+      return own.length > 0 || sender.ip !== undefined
+        ? { addresses: own }
+        : askForAddresses(serf, peers)
+    },
+    'POST /v1/move-address': request => {
+      const { address, to, yes, user, reason } = request
+      const move = () => moveAddress(node, addresses, request)
+      const words = ['move-address', to, '--address', address].filter(Boolean)
+      return request['dry-run']
+        ? move()
+        : runAndRecord(deps, words.join(' '), { user, reason, yes }, move)
+    },
+  }
+}
+
+/** @throws RefusedError if this balancer cannot hand over its addresses without harm */
+function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
+  const refusal = addresses && findMoveRefusal(addresses, node)
+  const reason = moveRefusalText(refusal, yes)
+  if (reason !== undefined) throw new RefusedError(`${node} does not leave: ${reason}`, refusal)
+}
+
+function handoverOf({ node, addresses, connectionWaitMs }: CommandDeps) {
+  const shared = addresses?.status() ?? []
+  const held = shared.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
+  return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }
+}
+
+async function runAndRecord<T>(
+  { journal, clock }: Pick<CommandDeps, 'journal' | 'clock'>,
+  command: string,
+  { server, pool, user = 'operator', reason, force = false, yes = false }: Partial<DrainRequest>,
+  run: () => Promise<T>,
+): Promise<T> {
+  const startedMs = clock.nowMs()
+  const writeToJournal = (outcome: string, refusal?: RefusedError['why']) =>
+    journal.append({
+      kind: 'command',
+      actor: user,
+      command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}${yes ? ' --yes' : ''}`,
+      outcome,
+      reason,
+      tookMs: Math.round(clock.nowMs() - startedMs),
+      server,
+      why: refusal,
+    })
+  try {
+    if (force && reason === undefined)
+      throw new RefusedError('--force needs a reason: --reason "why"; nothing is changed')
+    const result = await run()
+    writeToJournal('done')
+    return result
+  } catch (failure) {
+    writeToJournal(messageOf(failure), failure instanceof RefusedError ? failure.why : undefined)
+    throw failure
+  }
+}

@@ -1,0 +1,52 @@
+import type { Clock } from '../../base/tools/index.ts'
+import { isBalancer } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { type Drains, type DrainTarget, nameOf } from './drains.ts'
+
+/** A drain ends when its server has been gone for this long, because another server may get the name. */
+const GONE_MS = 3_600_000
+
+interface ExpiryDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+}
+
+/** Ends the drains of servers that are gone. It runs on balancers, because only they know all servers. */
+export class DrainExpiry {
+  readonly #drains: Drains
+  readonly #deps: ExpiryDeps
+  /** Maps the name of a drain to the time since which this balancer has missed its server. */
+  #goneSinceMs: ReadonlyMap<string, number> = new Map()
+
+  constructor(drains: Drains, deps: ExpiryDeps) {
+    this.#drains = drains
+    this.#deps = deps
+  }
+
+  /** Never rejects. @param hasServer tells whether a pool of this balancer has the server */
+  async check(hasServer: (target: DrainTarget) => boolean): Promise<void> {
+    const { clock, serf } = this.#deps
+    const nowMs = clock.nowMs()
+    const isMember = ({ server }: DrainTarget) => serf.members().some(({ name }) => name === server)
+    const gone = this.#drains.all().filter(drain => !isMember(drain) && !hasServer(drain))
+    const sinceMs = (drain: DrainTarget) => this.#goneSinceMs.get(nameOf(drain)) ?? nowMs
+    const due = gone.filter(drain => nowMs - sinceMs(drain) > GONE_MS)
+    this.#goneSinceMs = new Map(
+      gone.map(drain => [nameOf(drain), due.includes(drain) ? nowMs : sinceMs(drain)]),
+    )
+    for (const drain of due) if (await this.#isGoneEverywhere(drain)) await this.#drains.delete(drain)
+  }
+
+  /** The end of a drain counts in the whole ring. So a balancer that may be cut off, or has other pools, must not decide alone. */
+  async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
+    const { serf, peers } = this.#deps
+    const self = serf.local().name
+    const others = serf.members().filter(({ name, status }) => name !== self && status !== 'left')
+    if (others.length === 0) return this.#drains.writerOf({ server, pool }) === self
+    const balancers = others.filter(({ tags }) => isBalancer(tags)).map(({ name }) => name)
+    const { answers, failures } = await peers.askEach(balancers, 'GET /v1/own-drain', { server, pool })
+    return failures.size === 0 && [...answers.values()].every(({ servers }) => servers === 0)
+  }
+}

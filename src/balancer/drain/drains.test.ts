@@ -1,0 +1,538 @@
+import { mkdtempSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
+import type { BalancerStatus, RemainingRequests } from '../haproxy/index.ts'
+import type { WantedServer } from '../pool/index.ts'
+import { type ApiBackend, toRawRequest } from '../../cluster/api/index.ts'
+import { checkAnswer, respondToSelf, ROUTES } from '../../cluster/api/server.ts'
+import {
+  type Clock,
+  Scope,
+  silentLog,
+  StateFile,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
+import type { Engine, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
+import { VirtualClock } from '../../../test/support/index.ts'
+import { BalancerDrains } from './balancer-drains.ts'
+import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
+import { drainCommands } from './commands.ts'
+import { OperatorDrains } from './operator-drains.ts'
+import { Drains } from './drains.ts'
+import { collectReplies, type Peers, peerQueries } from '../../cluster/peers/index.ts'
+import { SavedState, SharedState } from '../../cluster/state/index.ts'
+import { SERVICE_CALL } from './queries.ts'
+import type { BalancerForDrains } from './pool-answers.ts'
+
+let folder = ''
+let scope: Scope
+beforeEach(() => {
+  scope = new Scope()
+  folder = mkdtempSync(join(tmpdir(), 'draining-'))
+})
+afterEach(async () => {
+  await scope[Symbol.asyncDispose]()
+  await rm(folder, { recursive: true })
+})
+
+/** A cluster whose queries and requests reach every balancer that is not frozen. Its tags do not change. */
+class FakeCluster {
+  readonly names: string[]
+  /** Balancers that are alive and answer nothing. */
+  readonly frozen = new Set<string>()
+  readonly handlers = new Map<string, ApiBackend['handlers']>()
+  hasKey = true
+  queries = 0
+  /** Nobody answers this many first queries. */
+  lostQueries = 0
+  #nodes = 0
+  readonly #listeners: { readonly name: string; readonly hear: (event: SerfEvent) => void }[] = []
+
+  constructor(names: readonly string[]) {
+    this.names = [...names]
+  }
+
+  /** Starts the part of an agent that drains need. */
+  async node(self: string, clock: Clock = systemClock, fileName = `${self}-${this.#nodes++}`) {
+    const serf = this.#engine(self)
+    const ask = async (node: string, endpoint: 'POST /v1/state', request: never) => {
+      if (this.frozen.has(node)) throw new Error('no answer')
+      const backend = { node, handlers: this.handlers.get(node) ?? {} } as ApiBackend
+      const raw = toRawRequest(endpoint, request)
+      const body = await respondToSelf(ROUTES[endpoint], raw, backend, silentLog)
+      return await checkAnswer(ROUTES[endpoint], { status: 200, body }, node)
+    }
+    const peers = {
+      ...peerQueries({ serf, log: silentLog }),
+      canAsk: () => this.hasKey,
+      ask,
+      askEach: (nodes: string[], endpoint: 'POST /v1/state', request: never) =>
+        collectReplies(nodes, node => ask(node, endpoint, request)),
+    } as unknown as Peers
+    const deps = { clock, random: systemRandom, log: silentLog, serf, peers }
+    const file = new StateFile(join(folder, fileName), SavedState)
+    const tags = { setScaleTags: () => undefined }
+    const state = await SharedState.start({ ...deps, tags, keyring: undefined, file }, scope)
+    return { ...deps, state }
+  }
+
+  #engine(self: string): Engine {
+    const member = (name: string, role: string) => ({
+      name,
+      ip: `10.0.0.${name.slice(-1)}`,
+      port: 7946,
+      status: 'alive',
+      tags: role === '' ? { 'pool.web': '3000' } : { role },
+    })
+    const members = () => [
+      ...this.names.map(name => member(name, 'balancer')),
+      member('web-1', ''),
+      member('web-2', ''),
+    ]
+    const engine = {
+      members,
+      local: () => member(self, 'balancer'),
+      onChange: () => () => undefined,
+      onEvent: (hear: (event: SerfEvent) => void) => {
+        const listener = { name: self, hear }
+        this.#listeners.push(listener)
+        return () => this.#listeners.splice(this.#listeners.indexOf(listener), 1)
+      },
+      query: async (params: Parameters<Engine['query']>[0]) => this.#ask(params),
+    }
+    return engine as unknown as Engine & { members(): SerfMember[] }
+  }
+
+  async *#ask(params: Parameters<Engine['query']>[0]): AsyncIterable<QueryAnswer> {
+    this.queries++
+    if (this.queries <= this.lostQueries) return
+    const asked = this.names.filter(
+      name => !this.frozen.has(name) && (params.filters?.nodes ?? [name]).includes(name),
+    )
+    for (const from of asked) {
+      const listeners = this.#listeners.filter(({ name }) => name === from)
+      if (listeners.length === 0) continue
+      const payload = await new Promise<Uint8Array>(answered => {
+        const respond = async (answer: Uint8Array) => answered(answer)
+        const query = {
+          kind: 'query',
+          name: params.name,
+          payload: params.payload,
+          respond,
+        } as unknown as QueryEvent
+        for (const { hear } of listeners) hear(query)
+      })
+      yield { kind: 'response', from, payload }
+    }
+  }
+}
+
+const QUIET: RemainingRequests = {
+  sessions: 0,
+  agesMs: [],
+  quietMs: undefined,
+  isOpen: false,
+  isReachable: true,
+  servers: new Map(),
+}
+
+class FakeBalancer implements BalancerForDrains {
+  readonly states = new Map([
+    ['web-1', 'ready'],
+    ['web-2', 'ready'],
+  ])
+  left = QUIET
+  min = 1
+  isStickyPool = false
+  readonly readmitted: string[] = []
+
+  status(): BalancerStatus {
+    const servers = [...this.states].map(([name, state]) => ({ ...where(name), name, state }))
+    return { pools: [{ name: 'web', servers }] } as unknown as BalancerStatus
+  }
+  countRequests = async (endpoints: readonly string[]) =>
+    new Map(endpoints.map(endpoint => [endpoint, this.left]))
+  serverStatistics = async () => []
+  longSessions = async () => new Map([['web.unsafe/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
+  countFailed = async () => 0
+  minServers = () => this.min
+  readmit = (_pool: string, endpoint: string) => void this.readmitted.push(endpoint)
+  endEjection = () => undefined
+  isSticky = () => this.isStickyPool
+  updateServers = () => undefined
+}
+
+const where = (name: string) => ({ ip: `10.0.0.${name.slice(-1)}`, port: 3000 })
+const servers: WantedServer[] = ['web-1', 'web-2'].map(name => ({
+  pool: 'web',
+  name,
+  host: name,
+  weight: 1,
+  state: 'ready' as const,
+  liveness: 'alive' as const,
+  ...where(name),
+}))
+
+async function hold(
+  cluster: FakeCluster,
+  name: string,
+  balancer = new FakeBalancer(),
+  clock: Clock = systemClock,
+) {
+  const node = await cluster.node(name, clock, name)
+  const held = new BalancerDrains(balancer, node)
+  cluster.handlers.set(name, {
+    ...held.handlers(),
+    'POST /v1/state': request => node.state.answer(request),
+  })
+  const stop = held.start()
+  const drained = () => {
+    const applied = held.markDrained(servers).filter(server => server.state === 'draining')
+    for (const { name: drained } of applied) balancer.states.set(drained, 'drain')
+    return applied.map(server => server.name)
+  }
+  return { held, drains: new Drains(node), balancer, drained, stop, [Symbol.dispose]: stop }
+}
+
+/** Sends a drain as any member can, without the checks of the command. */
+async function forgeDrain(cluster: FakeCluster, balancer: string, server: string) {
+  const { peers } = await cluster.node('x')
+  return await peers.ask(balancer, 'POST /v1/own-drain', { server, by: 'x' })
+}
+
+async function operator(cluster: FakeCluster, at = 'op-9', clock: Clock = systemClock) {
+  return new OperatorDrains(await cluster.node(at, clock))
+}
+
+const ORDER = { server: 'web-2', user: 'root', reason: 'new disk', force: false }
+
+test('a drain is in force on every balancer, survives their restarts, and is cancelled on all of them', async () => {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  const first = await hold(cluster, 'lb-1')
+  using second = await hold(cluster, 'lb-2')
+  const drains = await operator(cluster)
+  expect(await drains.drain(ORDER)).toMatchObject({ by: 'root@op-9', takenBack: false, silent: [] })
+  expect([first.drained(), second.drained()]).toEqual([['web-2'], ['web-2']])
+  expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
+    code: 'drained',
+    by: 'root@op-9',
+    note: 'new disk',
+    undo: 'web-2',
+  })
+  expect(first.held.markDrained(servers)[1]).toMatchObject({
+    drain: { by: 'root@op-9', note: 'new disk' },
+  })
+  first.stop()
+  using again = await hold(cluster, 'lb-1')
+  expect(again.drained()).toEqual(['web-2'])
+  expect((await drains.list()).drains).toMatchObject([{ server: 'web-2', takenBack: false }])
+  expect((await drains.undo({ server: 'web-2' })).drains).toMatchObject([{ takenBack: true }])
+  expect([again.drained(), second.drained()]).toEqual([[], []])
+  await expect(drains.undo({ server: 'web-2' })).rejects.toThrow('not drained by an operator')
+})
+
+test('a drain with any user name is valid for balancers, and one with an invalid reason is refused', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _one = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  const user = `\u001b[31mroot\n${'x'.repeat(100)}`
+  const shown = `[31mroot${'x'.repeat(100)}`.slice(0, 64)
+  expect((await drains.drain({ ...ORDER, user, wait: 1 })).by).toBe(`${shown}@op-9`)
+  const taken = await drains.undo({ server: 'web-2', user: 'eve' })
+  expect(taken.drains).toMatchObject([{ by: 'eve@op-9', takenBack: true }])
+  await expect(drains.drain({ ...ORDER, reason: 'a\nb' })).rejects.toThrow('one line')
+})
+
+test('a server that is drained twice keeps the first drain, with the name of its operator', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _one = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  const first = await drains.drain(ORDER)
+  expect(await drains.drain({ server: 'web-2', user: 'eve', force: false })).toEqual(first)
+})
+
+test('a silent balancer is listed, and drains the server when somebody asks for the progress', async () => {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  using _one = await hold(cluster, 'lb-1')
+  using late = await hold(cluster, 'lb-2')
+  cluster.frozen.add('lb-2')
+  const drains = await operator(cluster)
+  expect(await drains.drain(ORDER)).toMatchObject({ done: false, silent: ['lb-2'] })
+  expect(late.drained()).toEqual([])
+  cluster.frozen.delete('lb-2')
+  expect((await drains.list()).drains).toMatchObject([
+    { silent: [], balancers: [{ confirmed: true }, { confirmed: true }] },
+  ])
+  expect(late.drained()).toEqual(['web-2'])
+})
+
+test('an undo also brings back the servers that a balancer has kept out', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using first = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  await drains.drain(ORDER)
+  expect(first.balancer.readmitted).toEqual([])
+  await drains.undo({ server: 'web-2' })
+  expect(first.balancer.readmitted).toEqual(['10.0.0.2:3000'])
+})
+
+test('without a ring key, a drain says that it needs the key, and a leave is still checked', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  cluster.hasKey = false
+  using first = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster, 'web-2')
+  await expect(drains.drain(ORDER)).rejects.toMatchObject({ code: 'API_KEY_NEEDED' })
+  first.balancer.min = 2
+  await expect(drains.assertMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
+})
+
+test('a drain ends an hour after its server is gone, but not while another balancer has the server or is silent', async () => {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  const clock = new VirtualClock()
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
+  using second = await hold(cluster, 'lb-2')
+  second.balancer.states.set('web-4', 'ready')
+  const drainedAfter = async (minutes: number) => {
+    clock.advance(minutes * 60_000)
+    await second.drains.delete({ server: 'none' }) // waits for the disk, which is slower than the requests
+    return first.drains.all().map(({ server }) => server)
+  }
+  for (const server of ['web-2', 'web-3', 'web-4']) await forgeDrain(cluster, 'lb-1', server)
+  cluster.frozen.add('lb-2')
+  expect(await drainedAfter(61)).toEqual(['web-2', 'web-3', 'web-4'])
+  cluster.frozen.clear()
+  expect(await drainedAfter(58)).toEqual(['web-2', 'web-3', 'web-4'])
+  await drainedAfter(3)
+  await until(() => first.drains.find({ server: 'web-3' }) === undefined)
+  expect(await drainedAfter(0)).toEqual(['web-2', 'web-4'])
+})
+
+test('a drain is refused if too few servers would be left, even if the balancer was not asked before', async () => {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  using first = await hold(cluster, 'lb-1')
+  using two = await hold(cluster, 'lb-2')
+  two.balancer.min = 2
+  const drains = await operator(cluster)
+  const words =
+    'web-2 is not drained: pool web has 2 servers in traffic on lb-2 and must keep 2; 1 would remain'
+  await expect(drains.drain(ORDER)).rejects.toThrow(words)
+  expect([first.drained(), two.drained()]).toEqual([[], []])
+  await forgeDrain(cluster, 'lb-2', 'web-2')
+  expect(two.drained()).toEqual([])
+  expect((await drains.drain({ ...ORDER, force: true })).forced).toBe(true)
+  expect(two.drained()).toEqual(['web-2'])
+})
+
+test('when both servers of a pool are drained at once, one drain is refused, although HAProxy still has both in traffic', async () => {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  using first = await hold(cluster, 'lb-1')
+  using two = await hold(cluster, 'lb-2')
+  const drains = await operator(cluster)
+  const elsewhere = await operator(cluster, 'op-8')
+  const both = await Promise.allSettled([
+    drains.drain({ ...ORDER, server: 'web-1' }),
+    elsewhere.drain({ ...ORDER, server: 'web-2' }),
+  ])
+  expect(both.map(({ status }) => status).sort()).toEqual(['fulfilled', 'rejected'])
+  expect(first.drained()).toHaveLength(1)
+  expect(two.drained()).toEqual(first.drained())
+})
+
+test('a balancer may leave unless it is the only one and its pools have servers', async () => {
+  const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
+  const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
+  await expect(alone.assertMayLeave(pools)).rejects.toThrow(
+    'lb-1 does not leave: no other balancer is alive in the ring, and pool web has 2 servers; no balancer would send requests to them; ' +
+      'to continue anyway: --force --reason "why"',
+  )
+  await alone.assertMayLeave([{ name: 'web', servers: [] }])
+  const oneOfTwo = await operator(new FakeCluster(['lb-1', 'lb-2']), 'lb-1')
+  await oneOfTwo.assertMayLeave(pools)
+})
+
+test('a server that its pool needs may not leave, even if the first answer of the balancer is lost', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using first = await hold(cluster, 'lb-1')
+  first.balancer.min = 2
+  cluster.lostQueries = cluster.queries + 1
+  const leaving = await operator(cluster, 'web-2')
+  await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 does not leave')
+})
+
+test('a list of more than 64 drains says that it is incomplete, and each drain can be listed by name', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _one = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  const drain = (server: string) => forgeDrain(cluster, 'lb-1', server)
+  for (let at = 0; at < 64; at++) await drain(`db-${at}`)
+  expect(await drains.list()).not.toHaveProperty('more')
+  await drain('zoe')
+  const list = await drains.list()
+  expect([list.drains.length, list.more]).toEqual([64, true])
+  expect((await drains.list({ server: 'zoe' })).drains).toMatchObject([{ server: 'zoe' }])
+})
+
+test('a drain from a balancer whose clock is ahead can be cancelled', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  const ahead = { ...systemClock, wallMs: () => systemClock.wallMs() + 3_600_000 }
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), ahead)
+  await (await operator(cluster)).drain(ORDER)
+  await (await operator(cluster)).undo({ server: 'web-2' })
+  expect(first.drained()).toEqual([])
+})
+
+test('a server can be drained by its name, by pool and name, and by its address', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using first = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  for (const server of ['web-2:3000', 'web/web-2', '10.0.0.2']) {
+    expect(await drains.drain({ ...ORDER, server })).toMatchObject({ server: 'web-2' })
+    expect(first.drained()).toEqual(['web-2'])
+    await drains.undo({ server })
+    expect(first.drained()).toEqual([])
+  }
+})
+
+test('a forced drain without a reason is refused', async () => {
+  const deps = { node: 'lb-1', clock: systemClock, log: silentLog, journal: { append: () => 0 } }
+  const drains = await operator(new FakeCluster(['lb-1']))
+  const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
+  await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')
+})
+
+test('a drain of an unknown server or pool fails and says what is missing', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _one = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  await expect(drains.drain({ ...ORDER, server: 'web-9' })).rejects.toThrow(
+    'no server of any pool is called web-9',
+  )
+  await expect(drains.drain({ ...ORDER, server: '../x' })).rejects.toThrow(
+    'cannot be the name of a server',
+  )
+  await expect(drains.drain({ ...ORDER, pool: 'api' })).rejects.toThrow('no server of pool api')
+  const nobody = await operator(new FakeCluster([]))
+  await expect(nobody.drain(ORDER)).rejects.toThrow('no balancer is alive')
+})
+
+test('a server of a sticky pool counts as drained only 5 s after its last request', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using first = await hold(cluster, 'lb-1')
+  first.balancer.isStickyPool = true
+  first.balancer.left = { ...QUIET, quietMs: 3_000 }
+  const drains = await operator(cluster)
+  expect(await drains.drain(ORDER)).toMatchObject({ done: false, balancers: [{ bound: true }] })
+  first.drained()
+  first.balancer.left = { ...QUIET, quietMs: 6_000 }
+  expect((await drains.list()).drains).toMatchObject([{ done: true, balancers: [{ bound: false }] }])
+})
+
+test('drained servers take traffic again while all other servers are down, unless a drain was forced', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  const clock = new VirtualClock()
+  using first = await hold(cluster, 'lb-1', new FakeBalancer(), clock)
+  const drains = await operator(cluster)
+  await drains.drain(ORDER)
+  expect(first.drained()).toEqual(['web-2'])
+  first.balancer.states.set('web-1', 'down')
+  clock.advance(1_000)
+  expect(first.drained()).toEqual(['web-2']) // checks may just have begun
+  clock.advance(6_000)
+  expect(first.drained()).toEqual([])
+  expect(first.held.reasonFor({ pool: 'web', name: 'web-2', ...where('web-2') })).toMatchObject({
+    heldBack: 'web',
+  })
+  first.balancer.states.set('web-1', 'ready')
+  clock.advance(1_000)
+  expect(first.drained()).toEqual(['web-2'])
+  await drains.drain({ ...ORDER, force: true })
+  first.balancer.states.set('web-1', 'down')
+  clock.advance(60_000)
+  expect(first.drained()).toEqual(['web-2'])
+})
+
+test('a service that can still get new clients hears of one open request, so that it does not stop', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(cluster, 'lb-1')
+  const request = { ...where('web-1'), phase: 'drain' } as const
+  const answers = await (await cluster.node('web-1')).peers.askBalancers(SERVICE_CALL, request)
+  expect(answers.get('lb-1')?.sessions).toBe(1)
+})
+
+/** One address of lb-1 and lb-2. A test changes the fields. */
+class FakeAddresses {
+  active = 'lb-1'
+  /** The connections that lb-1 still has after a move. */
+  connections: number | undefined = 0
+  refusal: MoveRefusal | undefined
+
+  status(): AddressStatus[] {
+    const balancers = ['lb-1', 'lb-2'].map(name => {
+      const isDraining = name === 'lb-1' && this.active !== name
+      return {
+        name,
+        role: name === this.active ? 'active' : 'backup',
+        health: 'ready',
+        isSilent: false,
+        isDraining,
+        connections: isDraining ? this.connections : 0,
+        oldestMs: undefined,
+        obstacle: undefined,
+      } as const
+    })
+    return [{ ip: '10.0.0.50', active: [this.active], movingTo: undefined, balancers }]
+  }
+  checkMove = () => this.refusal ?? { to: 'lb-2' }
+}
+
+async function sharingBalancers() {
+  const cluster = new FakeCluster(['lb-1', 'lb-2'])
+  const addresses = new FakeAddresses()
+  const balancers = [await hold(cluster, 'lb-1'), await hold(cluster, 'lb-2')]
+  for (const { held } of balancers) held.setAddresses(addresses)
+  const stop = () => {
+    for (const balancer of balancers) balancer.stop()
+  }
+  return { cluster, addresses, drains: await operator(cluster), [Symbol.dispose]: stop }
+}
+
+test('the drain of a balancer without servers is done when it has neither an address nor a connection', async () => {
+  using ring = await sharingBalancers()
+  const { addresses, drains } = ring
+  const progress = async () => (await drains.list()).drains[0]
+  expect(await drains.drain({ server: 'lb-1' })).toMatchObject({ done: false, addresses: { held: 1 } })
+  addresses.active = 'lb-2'
+  addresses.connections = undefined
+  expect(await progress()).toMatchObject({ done: false, addresses: { held: 0 } })
+  addresses.connections = 14
+  expect(await progress()).toMatchObject({ done: false, addresses: { connections: 14 } })
+  addresses.connections = 0
+  expect(await progress()).toMatchObject({ done: true })
+})
+
+test('the drain of an active balancer needs --yes if connections would break, and --force if nobody can take over', async () => {
+  using ring = await sharingBalancers()
+  const { cluster, addresses, drains } = ring
+  addresses.refusal = { code: 'move-no-target', ip: '10.0.0.50', to: undefined }
+  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow(
+    /no other balancer.*--force/,
+  )
+  addresses.refusal = { code: 'move-breaks', ip: '10.0.0.50', balancer: 'lb-2', obstacle: 'no-nft' }
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow(/would break.*nft is missing.*--yes/)
+  cluster.frozen.add('lb-1')
+  await expect(drains.drain({ server: 'lb-1', yes: true })).rejects.toThrow('its agent does not answer')
+  cluster.frozen.clear()
+  expect((await drains.list()).drains).toEqual([])
+  expect(await drains.drain({ server: 'lb-1', yes: true })).toMatchObject({ takenBack: false })
+})
+
+test('a balancer that shares no address and has no server is not drained', async () => {
+  const cluster = new FakeCluster(['lb-1'])
+  using _balancer = await hold(cluster, 'lb-1')
+  const drains = await operator(cluster)
+  await expect(drains.drain({ server: 'lb-1' })).rejects.toThrow('without balancer.address')
+})

@@ -1,0 +1,114 @@
+import * as z from 'zod'
+import { formatAddress } from '../../base/tools/index.ts'
+import type { SharedState, Table } from '../../cluster/state/index.ts'
+import { type DrainRecord, isServerName } from '../pool/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../host/supervisor/index.ts'
+
+/** A server in one pool or, if `pool` is undefined, in all pools. */
+export type DrainTarget = Pick<DrainRecord, 'server' | 'pool'>
+
+/** A drain has begun or ended, on any node. */
+export interface DrainChange {
+  readonly target: DrainTarget
+  readonly before: DrainRecord | undefined
+  readonly after: DrainRecord | undefined
+  /** The node that has stored or ended the drain. Undefined if a limit of the shared state has dropped it. */
+  readonly writer: string | undefined
+}
+
+const oneLine = z.string().regex(/^\P{C}{1,200}$/u, 'write one line of at most 200 characters')
+/** JavaScript can format such a time. */
+const time = z.int().min(0).max(1e14)
+
+const StoredDrain = z.object({
+  by: oneLine,
+  atMs: time,
+  deadlineMs: time.optional(),
+  reason: oneLine.optional(),
+  forced: z.boolean(),
+})
+type StoredDrain = z.output<typeof StoredDrain>
+
+/** The operators' drains of the whole ring. They are a table of the shared state, so each node has all of them. */
+export class Drains {
+  readonly #table: Table<StoredDrain>
+  readonly #serf: Pick<Engine, 'local'>
+
+  constructor(deps: { readonly state: SharedState; readonly serf: Pick<Engine, 'local'> }) {
+    this.#table = deps.state.table('drain', StoredDrain)
+    this.#serf = deps.serf
+  }
+
+  /** Returns all drains, also those of servers that are gone, sorted by server. */
+  all(): DrainRecord[] {
+    return this.#table.entries().flatMap(({ name, value }) => recordOf(targetOf(name), value) ?? [])
+  }
+
+  find({ server, pool }: DrainTarget): DrainRecord | undefined {
+    return recordOf({ server, pool }, this.#table.get(nameOf({ server, pool }))?.value)
+  }
+
+  writerOf(target: DrainTarget): string | undefined {
+    return this.#table.get(nameOf(target))?.writer
+  }
+
+  /** Returns the drain of a host's replicas. @param pool undefined for workers */
+  ofHost(host: string, pool: string | undefined): DrainRecord | undefined {
+    return this.all().find(drain => drain.server === host && (drain.pool ?? pool) === pool)
+  }
+
+  /** True if an operator has drained this one instance of this host. */
+  hasInstance({ endpoint, instance }: ServiceStatus): boolean {
+    if (endpoint === undefined) return false
+    const { name, ip } = this.#serf.local()
+    const names = [
+      `${name}:${endpoint.port}`,
+      formatAddress({ ip: instance?.ip ?? ip, port: endpoint.port }),
+    ]
+    return this.all().some(
+      ({ server, pool }) => names.includes(server) && (pool ?? endpoint.pool) === endpoint.pool,
+    )
+  }
+
+  /** @throws the errors of `Table.set` */
+  set({ server, pool, ...drain }: DrainRecord): Promise<void> {
+    return this.#table.set(nameOf({ server, pool }), drain)
+  }
+
+  delete(target: DrainTarget): Promise<void> {
+    return this.#table.delete(nameOf(target))
+  }
+
+  /** @returns a function that removes the listener */
+  onChange(listener: (changes: readonly DrainChange[]) => void): () => void {
+    return this.#table.onChange(changes =>
+      listener(
+        changes.flatMap(({ name, before, after, writer }) => {
+          const target = targetOf(name)
+          if (target === undefined) return []
+          return { target, before: recordOf(target, before), after: recordOf(target, after), writer }
+        }),
+      ),
+    )
+  }
+}
+
+/** Returns `web-2` for all pools, or `web-2/web` for one. */
+export function nameOf({ server, pool }: DrainTarget): string {
+  return pool === undefined ? server : `${server}/${pool}`
+}
+
+function targetOf(name: string): DrainTarget | undefined {
+  const [server, pool, ...rest] = name.split('/')
+  const isValid = isServerName(server) && (pool === undefined || isPoolName(pool)) && rest.length === 0
+  return isValid ? { server, pool } : undefined
+}
+
+function recordOf(
+  target: DrainTarget | undefined,
+  drain: StoredDrain | undefined,
+): DrainRecord | undefined {
+  return target && drain && { ...target, ...drain }
+}

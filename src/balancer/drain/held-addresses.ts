@@ -1,0 +1,50 @@
+/** A balancer that is drained, or leaves, hands over its shared addresses. This file tells whether it can, and how far it is. */
+import type { DrainReport } from '../../cluster/api/index.ts'
+import type { AddressStatus, MoveRefusal, SharedAddresses } from '../vip/index.ts'
+import { addressSentence } from '../vip/sentences.ts'
+
+/** The addresses and the connections that a balancer still has. */
+export type AddressUse = NonNullable<DrainReport['addresses']>
+
+/** The things that drains need of the shared addresses. */
+export type AddressesForDrains = Pick<SharedAddresses, 'status' | 'checkMove'>
+
+/** @returns undefined if the balancer shares no address */
+export function addressUseOf(
+  addresses: readonly AddressStatus[],
+  balancer: string,
+): AddressUse | undefined {
+  const parts = addresses.flatMap(({ balancers }) => balancers.filter(({ name }) => name === balancer))
+  if (parts.length === 0) return undefined
+  const draining = parts.filter(({ isDraining }) => isDraining)
+  const isCounted = draining.every(({ connections }) => connections !== undefined)
+  const ages = draining.flatMap(({ oldestMs }) => oldestMs ?? [])
+  return {
+    held: addresses.filter(({ active, movingTo }) => [...active, movingTo].includes(balancer)).length,
+    connections: isCounted
+      ? draining.reduce((sum, part) => sum + (part.connections ?? 0), 0)
+      : undefined,
+    oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
+  }
+}
+
+/** Finds the worst reason why this balancer cannot hand over its addresses without harm. */
+export function findMoveRefusal(addresses: AddressesForDrains, node: string): MoveRefusal | undefined {
+  const refusals = addresses
+    .status()
+    .filter(({ active }) => active.includes(node))
+    .map(({ ip }) => addresses.checkMove({ ip, isForced: false }))
+    .filter(checked => 'code' in checked)
+    .filter(({ code }) => code !== 'move-running') // a drain and a stop wait for that move
+  return refusals.find(({ code }) => code !== 'move-breaks') ?? refusals[0]
+}
+
+/**
+ * Says why a drain or a leave is refused. `--yes` accepts only broken connections.
+ * @returns undefined if it may go on
+ */
+export function moveRefusalText(refusal: MoveRefusal | undefined, yes = false): string | undefined {
+  if (refusal === undefined || (yes && refusal.code === 'move-breaks')) return undefined
+  const option = refusal.code === 'move-breaks' ? '--yes' : '--force --reason "why"'
+  return `${addressSentence(refusal)}; to continue anyway: ${option}`
+}

@@ -1,0 +1,75 @@
+/**
+ * Drains the last server of a pool. New requests wait meanwhile, but only for `hold.time`. So the
+ * drain must not wait for a WebSocket or a download: the server takes requests again while they run.
+ */
+import { backoffMs, type Clock, sleep } from '../../base/tools/index.ts'
+import { type LastServerUse, QUERY_MS } from './queries.ts'
+
+/** The pause between two queries while the server is in traffic. Waiting requests get to it in this time. */
+const PAUSE_MS = 1_000
+
+interface LastServerDeps {
+  readonly clock: Clock
+  /** Asks the balancers. Undefined: the pool has another server. */
+  readonly ask: () => Promise<LastServerUse | undefined>
+  readonly setDraining: (isDraining: boolean) => void
+}
+
+/**
+ * Waits until the server has no requests, or until it has only long ones and the time is up. The
+ * server is draining before and after this.
+ * @param untilMs the end of the time for open requests, ms of the clock
+ * @returns the last answer. Undefined if the pool has another server
+ */
+export async function drainLastServer(
+  first: LastServerUse | undefined,
+  untilMs: number,
+  deps: LastServerDeps,
+  signal: AbortSignal,
+): Promise<LastServerUse | undefined> {
+  const { clock, setDraining } = deps
+  let use = first
+  while (use !== undefined && use.open > 0 && !signal.aborted) {
+    const lastDrainMs = untilMs - use.gracePeriodMs
+    const waitsInTraffic = use.long > 0 && clock.nowMs() < lastDrainMs
+    let lasting = 0
+    if (waitsInTraffic) {
+      setDraining(false)
+      lasting = await waitForLong(use, lastDrainMs, deps, signal)
+      setDraining(true)
+    }
+    const endMs = Math.min(untilMs, clock.nowMs() + use.gracePeriodMs)
+    let pauses = 0
+    do {
+      const pauseMs = backoffMs({ minMs: QUERY_MS, maxMs: PAUSE_MS }, pauses++)
+      await pause(clock, Math.min(pauseMs, endMs - clock.nowMs()), signal)
+      use = await deps.ask()
+    } while (use !== undefined && use.open > lasting && clock.nowMs() < endMs && !signal.aborted)
+    if (clock.nowMs() >= lastDrainMs) break
+    // HAProxy rounds ages down, but whatever is open now has outlasted the drain.
+    use &&= { ...use, long: use.open }
+  }
+  return use
+}
+
+/** @returns the number of requests that have been long in all recent answers. A drain does not wait for them */
+async function waitForLong(
+  first: LastServerUse,
+  untilMs: number,
+  { clock, ask }: LastServerDeps,
+  signal: AbortSignal,
+): Promise<number> {
+  // A short request looks long if its connection was idle before. But it is not in each answer.
+  const counts = [first.long]
+  let long = first.long
+  while (long > 0 && clock.nowMs() < untilMs && !signal.aborted) {
+    await pause(clock, PAUSE_MS, signal)
+    long = (await ask())?.long ?? 0
+    counts.push(long)
+  }
+  return Math.min(...counts.slice(-1 - Math.ceil(first.gracePeriodMs / PAUSE_MS)))
+}
+
+function pause(clock: Clock, ms: number, signal: AbortSignal): Promise<void> {
+  return sleep(clock, Math.max(0, ms), signal).catch(() => undefined) // aborted
+}

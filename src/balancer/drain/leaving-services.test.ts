@@ -1,0 +1,77 @@
+import { expect, test } from 'vitest'
+import { silentLog, systemClock } from '../../base/tools/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../host/supervisor/index.ts'
+import { LeavingServices } from './leaving-services.ts'
+
+const SERVICE = {
+  spec: {},
+  name: 'web',
+  instance: { id: '1' },
+  endpoint: { pool: 'web', port: 3000 },
+} as unknown as ServiceStatus
+
+/** Asks for a turn. @param answers the balancers that answer, and the member for which each waits */
+async function waitForTurn(...answers: Readonly<Record<string, string | undefined>>[]) {
+  const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
+  const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+  let asked = 0
+  const askBalancers = async () => {
+    const round = Object.entries(answers[asked++] ?? {})
+    return new Map(
+      round.map(([from, awaits]) => [
+        from,
+        { hasPool: true, isInTraffic: true, isDrained: false, awaits, ...none },
+      ]),
+    )
+  }
+  const serf = {
+    local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
+    members: () => [member('lb-2'), member('lb-1')],
+  } as unknown as Engine
+  const waited: string[] = []
+  const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
+  const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
+  const leaving = new LeavingServices({ ...deps, peers: { askBalancers }, tags: {} } as never)
+  await leaving.waitForTurn(SERVICE, new AbortController().signal)
+  return { asked, waited }
+}
+
+test('the first balancer decides who may stop, even if another one answers sooner', async () => {
+  const granted = { 'lb-1': undefined, 'lb-2': undefined }
+  const result = await waitForTurn({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
+  expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 takes traffic')] })
+})
+
+test('if the first balancer stays silent, the next one decides', async () => {
+  const onlySecond = { 'lb-2': undefined }
+  const result = await waitForTurn(onlySecond, onlySecond, onlySecond, onlySecond)
+  expect(result).toEqual({ asked: 4, waited: [] })
+})
+
+test('after stop.drain, an instance that is replaced for its memory waits for a request, but not for WebSockets or sticky clients', async () => {
+  const open = [3, 3, 3, 2]
+  const askBalancers = async (_: unknown, { phase }: { phase: string }) => {
+    const sessions = phase === 'drain' ? (open.shift() ?? 2) : 0
+    return new Map([['lb', { sessions, tunnels: 2, hasStickyClients: phase === 'drain' }]])
+  }
+  const serf = {
+    local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
+    members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
+  }
+  const tags = { isDraining: () => true, drain: () => undefined, withdraw: () => undefined }
+  const deps = { clock: systemClock, log: silentLog, serf, tags, drainsEndAtMs: () => undefined }
+  const leaving = new LeavingServices({
+    ...deps,
+    peers: { askBalancers },
+    journal: { append: () => 0 },
+  } as never)
+  const { signal } = new AbortController()
+  const replaced = {
+    spec: { stop: { drain: 0 } },
+    replaceCause: { code: 'memory-limit' },
+    gracePeriod: signal,
+  }
+  await leaving.drain({ ...SERVICE, ...replaced } as never, signal)
+  expect(open).toEqual([])
+})

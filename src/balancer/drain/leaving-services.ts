@@ -1,0 +1,414 @@
+import {
+  type Address,
+  backoffMs,
+  type Clock,
+  formatCount,
+  type Log,
+  messageOf,
+  sleep,
+  sumOf,
+} from '../../base/tools/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import {
+  type Drainer,
+  gracefulStopOf,
+  isBroken,
+  type ServiceStatus,
+  stopDelayOf,
+  type Supervisor,
+} from '../../host/supervisor/index.ts'
+import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import { drainLastServer } from './last-server.ts'
+import {
+  type LastServerUse,
+  POOL_CALL,
+  type PoolAnswer,
+  type PoolRequest,
+  SERVICE_CALL,
+  type ServiceDrainRequest,
+} from './queries.ts'
+import { type DrainAlert, toSentence } from './sentences.ts'
+import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
+import { waitForTraefik } from './traefik.ts'
+
+/** Maximum wait for the last requests, after the service is out of traffic. */
+const OUT_MS = 5_000
+/** The same for a hung server, or a pool's last server, whose open requests will not end soon. */
+const LAST_OUT_MS = 500
+/** After the stop signal, the last server has this time to end its open requests itself. */
+const CLOSE_AFTER_MS = 1_000
+const CLOSE_TRIES_MAX = 3
+const LOG_AFTER_MS = 1_000
+const TRAEFIK_LOG_AFTER_MS = 3_000
+const LOG_INTERVAL_MS = 10_000
+/** The pause between two questions whether a service may stop. */
+const TURN_POLL_MS = 500
+/** Maximum wait until all balancers use the new instance of a replica, and the first pause between two questions. */
+const SUCCESSOR_MS = 10_000
+const SUCCESSOR_POLL_MS = 50
+/** After this many lost answers, the next balancer decides. */
+const TURN_TRIES_MAX = 3
+
+interface LeavingDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly supervisor: Pick<Supervisor, 'services'>
+  readonly tags: Pick<NodeTags, 'drain' | 'undrain' | 'isDraining' | 'withdraw'>
+  readonly journal: Pick<Journal, 'append'>
+  /**
+   * Returns undefined unless the agent is stopping. Then it returns the time at which the agent ends
+   * all drains: ms of the clock, or Infinity.
+   */
+  readonly drainsEndAtMs: () => number | undefined
+}
+
+/** The course of a service's last drain, for `muster restart`. */
+export interface DrainCourse {
+  /** The open requests for which the drain waits now, and its longest remaining time. */
+  waitsFor?:
+    | { readonly open: number; readonly remainingMs: number; readonly isLast: boolean }
+    | undefined
+  /** The requests that were still open at the stop signal. */
+  unfinished: number
+  /** The pool's failed requests at the drain's start, by balancer. */
+  readonly failedBefore: Map<string, number>
+}
+
+/** Takes services of this host out of traffic before they are stopped. */
+export class LeavingServices implements Drainer {
+  /** Service → why it cannot stop yet. */
+  readonly alerts = new Map<string, DrainAlert>()
+  readonly courses = new Map<string, DrainCourse>()
+  readonly #deps: LeavingDeps
+
+  constructor(deps: LeavingDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Waits while another server of the pool is expected back, and without this one the pool would
+   * have too few. The balancer whose name comes first decides, so that two servers cannot both get
+   * their turn from different balancers. Never rejects.
+   */
+  async waitForTurn(
+    { name, instance, endpoint, spec }: ServiceStatus,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { serf, peers, clock, log, journal } = this.#deps
+    if (endpoint === undefined || instance === undefined) return
+    if (spec.scale !== undefined) await this.#untilSuccessorServes({ name, instance }, signal)
+    const { pool, port } = endpoint
+    const request = { phase: 'turn', pool, port, ip: instance.ip ?? serf.local().ip } as const
+    let unanswered = 0
+    let reported: string | undefined
+    while (!signal.aborted) {
+      const answers = await peers
+        .askBalancers(POOL_CALL, request)
+        .catch(() => new Map<string, PoolAnswer>())
+      const deciding = balancersIn(serf)
+        .sort()
+        .filter(name => answers.has(name) || unanswered < TURN_TRIES_MAX)
+        .find(name => answers.get(name)?.hasPool !== false)
+      if (deciding === undefined) break
+      const answer = answers.get(deciding)
+      if (answer === undefined) unanswered++
+      else if (answer.awaits === undefined) break
+      const awaited = answer?.awaits === serf.local().name ? 'its new instance' : answer?.awaits
+      if (awaited !== undefined && awaited !== reported) {
+        reported = awaited
+        const alert = { code: 'turn-waits', service: name, member: awaited } as const
+        this.alerts.set(name, alert)
+        const what = toSentence(alert)
+        log.info({ service: name }, what)
+        journal.append({ kind: 'guard', guard: 'min_servers', what, pool })
+      }
+      await sleep(clock, TURN_POLL_MS, signal).catch(() => undefined)
+    }
+    this.alerts.delete(name)
+  }
+
+  /**
+   * Announces the service as draining, so that it gets no new clients, and waits for the present
+   * ones. Then withdraws it, so that returning clients of sticky pools get another server, and
+   * waits for the last requests. Resolves when the process may be stopped. Never rejects.
+   */
+  async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
+    const { tags, serf, log, clock } = this.#deps
+    const { name, instance, endpoint, spec, replaceCause } = service
+    if (endpoint === undefined || instance === undefined) return
+    const address = { ip: instance.ip ?? serf.local().ip, port: endpoint.port }
+    const place = { ...address, pool: endpoint.pool }
+    const course: DrainCourse = { unfinished: 0, failedBefore: new Map() }
+    this.courses.set(name, course)
+    const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
+    let leavingTraefik: Promise<void> | undefined
+    try {
+      // A last server takes requests again while long ones are open, but a broken one must not.
+      const wasInTraffic = !tags.isDraining(service) && !isBroken(replaceCause)
+      tags.drain(name, instance.id)
+      const last = wasInTraffic
+        ? await this.#drainIfLast(service, place, untilMs, course, signal)
+        : undefined
+      const isCut = last !== undefined && last.open > 0
+      const drainMs = isCut
+        ? 0
+        : Math.min(untilMs - clock.nowMs(), last?.gracePeriodMs ?? Number.POSITIVE_INFINITY)
+      const request = { ...address, phase: 'drain' } as const
+      // New requests wait while the last server drains, so that is always urgent.
+      if (service.gracePeriod !== undefined && last === undefined)
+        await this.#waitThroughGracePeriod(service, request, drainMs, service.gracePeriod, signal)
+      else await this.#waitUntilUnused({ ...service, isUnasked: false }, request, drainMs, signal)
+      tags.withdraw(name, instance.id)
+      leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
+      if (signal.aborted || balancersIn(serf).length === 0) return
+      const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
+      const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
+      course.unfinished = open ?? last?.open ?? 0
+      // If gossip has ended meanwhile, the instance is killed after `stop.timeout`.
+      if (isCut) this.#closeRequests(place, instance.id).catch(() => undefined)
+    } catch (failure) {
+      const fields = { service: name, reason: messageOf(failure) }
+      log.warn(fields, 'cannot ask the balancers whether they use the service')
+    } finally {
+      this.alerts.delete(name)
+      course.waitsFor = undefined
+      await leavingTraefik
+    }
+  }
+
+  /** Traefik does not tell its open requests, so they get `stop.delay`. Never rejects. */
+  async #leaveTraefik(
+    { name, spec }: ServiceStatus,
+    address: Address,
+    untilMs: number,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { serf, clock, log } = this.#deps
+    if (signal.aborted || traefikAgentsIn(serf).length === 0) return
+    const slow = clock.after(TRAEFIK_LOG_AFTER_MS, () =>
+      log.info({ service: name }, 'waiting until Traefik has fetched its servers without the service'),
+    )
+    const agents = await waitForTraefik(address, untilMs, this.#deps, signal)
+    slow.cancel()
+    if (agents.length > 0)
+      log.warn({ service: name, agents }, 'stopping the service although Traefik may still use it')
+    await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
+  }
+
+  /** A balancer probes a new server before it uses it. Until then the ring needs the old replica. */
+  async #untilSuccessorServes(
+    { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { serf, peers, clock, supervisor } = this.#deps
+    const untilMs = clock.nowMs() + SUCCESSOR_MS
+    for (let pauses = 0; !signal.aborted && clock.nowMs() < untilMs; pauses++) {
+      const pauseMs = backoffMs({ minMs: SUCCESSOR_POLL_MS, maxMs: TURN_POLL_MS }, pauses)
+      const next = supervisor
+        .services()
+        .find(
+          status => status.name === name && !status.difference && status.instance?.id !== instance?.id,
+        )
+      if (next?.endpoint === undefined || next.state !== 'ready' || balancersIn(serf).length === 0)
+        return
+      await sleep(clock, pauseMs, signal).catch(() => undefined)
+      const { pool, port } = next.endpoint
+      const request = { phase: 'in', pool, port, ip: next.instance?.ip ?? serf.local().ip } as const
+      const answers = await peers
+        .askBalancers(POOL_CALL, request)
+        .catch(() => new Map<string, PoolAnswer>())
+      const isKnown = ({ hasPool, isInTraffic, isDrained }: PoolAnswer) =>
+        !hasPool || isInTraffic || isDrained
+      if (answers.size >= balancersIn(serf).length && [...answers.values()].every(isKnown)) return
+    }
+  }
+
+  /** @returns undefined if the pool has another server */
+  async #drainIfLast(
+    { name, instance }: ServiceStatus,
+    place: Omit<PoolRequest, 'phase'>,
+    drainEndMs: number,
+    course: DrainCourse,
+    signal: AbortSignal,
+  ): Promise<LastServerUse | undefined> {
+    const { serf, peers, clock, log, tags, drainsEndAtMs } = this.#deps
+    if (balancersIn(serf).length === 0) return undefined
+    const untilMs = Math.min(drainEndMs, drainsEndAtMs() ?? drainEndMs)
+    let known: LastServerUse | undefined
+    let isDraining = true
+    let nextLogMs = clock.nowMs() + LOG_AFTER_MS
+    const ask = async () => {
+      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'last' })
+      for (const [balancer, { failed = 0 }] of answers)
+        if (!course.failedBefore.has(balancer)) course.failedBefore.set(balancer, failed)
+      const uses = [...answers].flatMap(([balancer, { last }]) => (last ? { ...last, balancer } : []))
+      if (uses.length === 0 && answers.size > 0) return undefined
+      if (uses.length === 0) return known // the answers were lost
+      const gracePeriodMs = Math.min(...uses.map(use => use.gracePeriodMs))
+      known = { gracePeriodMs, open: sumOf(uses, 'open'), long: sumOf(uses, 'long') }
+      const remainingMs = Math.max(0, untilMs - clock.nowMs())
+      course.waitsFor = { open: isDraining ? known.open : known.long, remainingMs, isLast: !isDraining }
+      if (known.open > 0 && clock.nowMs() >= nextLogMs) {
+        nextLogMs = clock.nowMs() + LOG_INTERVAL_MS
+        const usedBy = uses
+          .filter(({ open }) => open > 0)
+          .map(({ balancer, open }) => [balancer, { sessions: open }] as const)
+        this.#logProgress(name, { usedBy: new Map(usedBy) }, remainingMs)
+      }
+      return known
+    }
+    const setDraining = (wanted: boolean) => {
+      isDraining = wanted
+      if (wanted) return tags.drain(name, instance?.id ?? '')
+      tags.undrain(name, instance?.id ?? '')
+      log.info(
+        { service: name },
+        'the last server of its pool takes new requests while long ones are open',
+      )
+    }
+    return await drainLastServer(await ask(), untilMs, { clock, ask, setDraining }, signal)
+  }
+
+  /** Many applications do not end while a connection is open, and the next instance needs their port. */
+  async #closeRequests(place: Omit<PoolRequest, 'phase'>, instanceId: string): Promise<void> {
+    const { serf, peers, clock, supervisor } = this.#deps
+    for (let tries = 0; tries < CLOSE_TRIES_MAX; tries++) {
+      await sleep(clock, CLOSE_AFTER_MS)
+      if (!supervisor.services().some(({ instance }) => instance?.id === instanceId)) return
+      const answers = await peers.askBalancers(POOL_CALL, { ...place, phase: 'close' })
+      if (balancersIn(serf).every(name => answers.has(name))) return
+    }
+  }
+
+  /**
+   * Waits for `drainMs`, and then on until `gracePeriod` aborts. An instance that is replaced then waits only
+   * for requests. WebSockets and sticky clients would keep its memory for an hour.
+   */
+  async #waitThroughGracePeriod(
+    service: ServiceStatus,
+    request: ServiceDrainRequest,
+    drainMs: number,
+    gracePeriod: AbortSignal,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const over = new AbortController()
+    const withTunnels = service.replaceCause !== undefined
+    let isLate = false
+    const endWithoutRequests = ({ usedBy, silent }: ServiceUse) => {
+      const hasRequests = [...usedBy.values()].some(({ sessions, tunnels = 0 }) => sessions > tunnels)
+      if (withTunnels && isLate && !hasRequests && silent.length === 0) over.abort()
+    }
+    const timer = this.#deps.clock.after(drainMs, () => {
+      isLate = true
+      if (gracePeriod.aborted) over.abort()
+      else gracePeriod.addEventListener('abort', () => over.abort(), { once: true })
+    })
+    const waitMs = gracefulStopOf(service.spec, service.isUnasked === true).drain
+    await this.#waitUntilUnused(
+      service,
+      { ...request, withTunnels },
+      waitMs,
+      AbortSignal.any([signal, over.signal]),
+      endWithoutRequests,
+    ).finally(() => timer.cancel())
+  }
+
+  /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
+  async #waitUntilUnused(
+    { name, spec, isUnasked, gracePeriod }: ServiceStatus,
+    request: ServiceDrainRequest,
+    waitMs: number,
+    signal: AbortSignal,
+    afterQuery?: (use: ServiceUse) => void,
+  ): Promise<number | undefined> {
+    const { serf, peers, clock, drainsEndAtMs } = this.#deps
+    const { phase } = request
+    const queryBalancers = async () => {
+      const answers = await peers.askBalancers(SERVICE_CALL, request)
+      return { answers, balancers: balancersIn(serf) }
+    }
+    const untilMs = clock.nowMs() + waitMs
+    const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`
+    let nextLogMs = clock.nowMs() + LOG_AFTER_MS
+    const keepsSessions = () =>
+      phase === 'drain' && isUnasked === true && gracePeriod?.aborted === false
+    const query = withStickySessions(queryBalancers, clock, keepsSessions)
+    const use = await waitUntilUnused(query, phase, clock, signal, {
+      untilMs,
+      ifSilent: spec.stop.silent,
+      afterQuery: progress => {
+        afterQuery?.(progress)
+        this.#updateSilent(name, progress.silent)
+        const remainingMs = Math.min(latestStopMs, drainsEndAtMs() ?? latestStopMs) - clock.nowMs()
+        const course = this.courses.get(name)
+        if (course) course.waitsFor = { open: openIn(progress), remainingMs, isLast: false }
+        if (clock.nowMs() < nextLogMs || progress.usedBy.size === 0 || remainingMs <= 0) return
+        nextLogMs = clock.nowMs() + Math.max(LOG_INTERVAL_MS, (clock.nowMs() - (untilMs - waitMs)) / 2)
+        this.#logProgress(name, progress, remainingMs)
+      },
+    })
+    this.#logResult(name, phase, use)
+    return use.silent.length > 0 && use.usedBy.size === 0 ? undefined : openIn(use)
+  }
+
+  #logProgress(service: string, use: OpenRequests, remainingMs: number): void {
+    const { log, drainsEndAtMs } = this.#deps
+    const isAgentStopping = drainsEndAtMs() !== undefined
+    const hint = isAgentStopping ? '; to stop now, press Ctrl-C again or send a second SIGTERM' : ''
+    const seconds = Math.ceil(remainingMs / 1_000)
+    log.info({ service }, `waiting at most ${seconds}s for ${describeUse(use)}${hint}`)
+  }
+
+  #logResult(service: string, phase: ServiceDrainRequest['phase'], use: ServiceUse): void {
+    const { log, journal } = this.#deps
+    const { usedBy, silent, poolBelowMinimum } = use
+    const balancers = [...usedBy.keys(), ...silent]
+    if (balancers.length > 0) {
+      const fields = { service, phase, use: describeUse(use), silent }
+      log.warn(fields, 'stopping the service although balancers still use it')
+      const what = `${service} stops, but is still in use by ${balancers.join(', ')}`
+      if (phase === 'drain') journal.append({ kind: 'guard', guard: 'drain', what })
+    }
+    if (phase === 'out' || poolBelowMinimum === undefined) return
+    const sentence = toSentence(poolBelowMinimum)
+    log.warn({ service, below: sentence }, 'stopping the service leaves a pool with too few servers')
+    const what = `stopping ${service}: ${sentence}`
+    journal.append({ kind: 'guard', guard: 'min_servers', what, pool: poolBelowMinimum.pool })
+  }
+
+  #updateSilent(service: string, silent: readonly string[]): void {
+    const known = this.alerts.get(service)
+    if (silent.join() === (known?.code === 'stop-waits' ? known.silent.join() : '')) return
+    if (silent.length === 0) return void this.alerts.delete(service)
+    this.alerts.set(service, { code: 'stop-waits', service, silent })
+    const { log, journal } = this.#deps
+    log.warn(
+      { service, silent },
+      'balancers do not answer; the service keeps running and waits for them',
+    )
+    const what = `${service} waits for an answer from ${silent.join(', ')}`
+    journal.append({ kind: 'guard', guard: 'drain', what })
+  }
+}
+
+interface OpenRequests {
+  readonly usedBy: ReadonlyMap<string, { readonly sessions: number }>
+}
+
+function openIn({ usedBy }: OpenRequests): number {
+  return sumOf([...usedBy.values()], 'sessions')
+}
+
+/** Returns for example `3 open requests on lb-1, sticky clients on lb-2`. */
+function describeUse({ usedBy }: OpenRequests): string {
+  const texts = [...usedBy].map(([balancer, { sessions }]) => {
+    const users = sessions > 0 ? formatCount(sessions, 'open request') : 'sticky clients'
+    return `${users} on ${balancer}`
+  })
+  return texts.join(', ')
+}

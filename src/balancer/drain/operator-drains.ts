@@ -1,0 +1,352 @@
+import {
+  type DrainList,
+  type DrainReport,
+  NotFoundError,
+  type OwnDrain,
+  PeerUnreachableError,
+  RefusedError,
+  type RequestOf,
+  type UndoneDrains,
+} from '../../cluster/api/index.ts'
+import { type Clock, formatCount, JobQueue } from '../../base/tools/index.ts'
+import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
+import type { Engine, SerfMember } from '../../gossip/serf/index.ts'
+import {
+  balancersIn,
+  namedServers,
+  otherBalancers,
+  poolsIn,
+  sharesIn,
+} from '../../cluster/tags/index.ts'
+import type { Peers } from '../../cluster/peers/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
+import type { MoveRefusal } from '../vip/index.ts'
+import { Drains, type DrainTarget } from './drains.ts'
+import { type AddressUse, moveRefusalText } from './held-addresses.ts'
+import { findPoolBelowMinimum, LEAVE_CALL } from './queries.ts'
+import { remainingReplicas, stoppingReplicas } from './replaced-first.ts'
+import { toSentence } from './sentences.ts'
+
+export type DrainRequest = RequestOf<'POST /v1/drain'>
+
+interface OperatorDrainsDeps {
+  readonly clock: Clock
+  readonly serf: Engine
+  readonly peers: Peers
+  readonly state: SharedState
+}
+
+/** Maximum number of drains in a list. Each one needs a request to each balancer. */
+const LIST_MAX = 64
+const LISTED_AT_ONCE_MAX = 8
+/** Maximum wait for a balancer's answer. It asks HAProxy first. */
+const ANSWER_MS = 2_000
+const USER_CHARACTERS_MAX = 64
+
+/**
+ * Before a node leaves, it asks the balancers up to this many times whether enough servers would
+ * remain. Answers can be lost.
+ */
+const LEAVE_TRIES = 3
+
+const FORCE_HINT = 'to continue anyway: --force --reason "why"'
+
+/** Maps the name of a balancer to its answer. */
+type Answers = ReadonlyMap<string, OwnDrain>
+
+/**
+ * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent.
+ * The shared state brings a drain to all nodes by itself. Each command also syncs with the balancers, so that it need not wait for that.
+ */
+export class OperatorDrains {
+  readonly #deps: OperatorDrainsDeps
+  readonly #drains: Drains
+
+  constructor(deps: OperatorDrainsDeps) {
+    this.#deps = deps
+    this.#drains = new Drains(deps)
+  }
+
+  /**
+   * Drains a server. If it is already drained, only reports the progress.
+   * @throws RefusedError if too few servers would be left, NotFoundError for an unknown server, KeyNeededError
+   */
+  async drain(request: DrainRequest): Promise<DrainReport> {
+    const { state } = this.#deps
+    const target = this.#resolve(request)
+    state.assertCanWrite()
+    const before = await this.#ask(await this.#syncWithBalancers(), target)
+    this.#assertKnown(target, before)
+    const current = this.#drains.find(target)
+    // A second drain changes nothing, unless it is forced and the first one is not.
+    if (current !== undefined && (current.forced || !request.force))
+      return this.#report(current, before)
+    if (!request.force) {
+      const refusalText = drainRefusalText(target)
+      this.#refuseIfNoOtherPlace(target, refusalText)
+      refuseIfTooFewServers(before, refusalText)
+      refuseIfAddressesStay(target.server, before, request.yes)
+    }
+    const balancers = [...before.keys()].sort()
+    const record = await this.#storeOn(balancers[0] ?? '', target, request)
+    return this.#report(record, await this.#ask(await state.syncWith(balancers), target))
+  }
+
+  /**
+   * Undoes the drains of a server, or only the drain in one pool. Also brings back the servers of a
+   * failed member, which balancers keep out after a break. @throws NotFoundError
+   */
+  async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
+    const target = this.#resolve(request)
+    const reached = await this.#syncWithBalancers()
+    const matching = this.#drainsOf(target)
+    const members = this.#deps.serf.members()
+    const hasFailed = members.some(({ name, status }) => name === target.server && status === 'failed')
+    if (matching.length === 0 && !hasFailed) {
+      const others =
+        this.#drains
+          .all()
+          .map(({ server }) => server)
+          .join(', ') || 'none'
+      throw new NotFoundError(
+        `${request.server} is not drained by an operator; drained servers: ${others}`,
+      )
+    }
+    const undone = matching.length > 0 ? matching : [target]
+    await Promise.all(undone.map(drain => this.#drains.delete(drain)))
+    const balancers = await this.#deps.state.syncWith(reached)
+    const act = { by: this.#operatorOf(request), atMs: this.#deps.clock.wallMs(), forced: false }
+    const drains: DrainReport[] = []
+    for (const { server, pool } of undone) {
+      const answers = await this.#ask(balancers, { server, pool })
+      drains.push(this.#report({ server, pool, ...act }, answers, { isUndone: true }))
+    }
+    return { drains, silent: [...new Set(drains.flatMap(drain => drain.silent))] }
+  }
+
+  /** Lists the drains in force, or only those of `target`, with their progress. */
+  async list(target?: DrainTarget): Promise<DrainList> {
+    const wanted = target && this.#resolve(target)
+    const answered = await this.#syncWithBalancers()
+    // Without a ring key, the other balancers can have no drain to tell of.
+    const expected = this.#deps.peers.canAsk('POST /v1/state') ? balancersIn(this.#deps.serf) : []
+    const silent = expected.filter(name => !answered.includes(name))
+    const matching = this.#drainsOf(wanted)
+    const queue = new JobQueue(LISTED_AT_ONCE_MAX)
+    const reports = matching
+      .slice(0, LIST_MAX)
+      .map(record => queue.run(async () => this.#report(record, await this.#ask(answered, record))))
+    const more = matching.length > LIST_MAX ? { more: true as const } : {}
+    return { drains: await Promise.all(reports), ...more, answered, silent }
+  }
+
+  /**
+   * Checks that pools keep enough servers without this node, and still have a balancer.
+   * @param pools the pools of this balancer; empty if this node is not a balancer
+   * @throws RefusedError
+   */
+  async assertMayLeave(pools: readonly { name: string; servers: readonly unknown[] }[]): Promise<void> {
+    const { serf } = this.#deps
+    const server = serf.local().name
+    const refusalText = (reason: string) => `${server} does not leave: ${reason}; ${FORCE_HINT}`
+    const pool = pools.find(({ servers }) => servers.length > 0)
+    if (pool !== undefined && otherBalancers(serf).length === 0) {
+      const servers = formatCount(pool.servers.length, 'server')
+      const reason = `no other balancer is alive in the ring, and pool ${pool.name} has ${servers}`
+      throw new RefusedError(refusalText(`${reason}; no balancer would send requests to them`))
+    }
+    this.#refuseIfNoOtherPlace({ server }, refusalText)
+    if (!isServerName(server)) return // no balancer accepts servers of such a member
+    const answered = new Set<string>()
+    const isOneMissing = () => balancersIn(serf).some(name => !answered.has(name))
+    for (let tries = 0; tries < LEAVE_TRIES && isOneMissing(); tries++) {
+      const answers = await this.#deps.peers.askBalancers(LEAVE_CALL, server)
+      refuseIfTooFewServers(answers, refusalText)
+      for (const name of answers.keys()) answered.add(name)
+    }
+  }
+
+  /** Returns the services of this node whose replicas other hosts will replace before it leaves. */
+  servicesToReplace(): string[] {
+    const { serf } = this.#deps
+    const remaining = remainingReplicas({ server: serf.local().name }, serf.members())
+    return remaining.filter(({ hasOtherPlace }) => hasOtherPlace).map(({ service }) => service)
+  }
+
+  /** @throws RefusedError */
+  #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
+    const stuck = remainingReplicas(target, this.#deps.serf.members()).find(
+      ({ hasOtherPlace }) => !hasOtherPlace,
+    )
+    if (stuck === undefined) return
+    const advice = `Add a host, or lower the number with muster scale ${stuck.service} N`
+    throw new RefusedError(
+      refusalText(`${stuck.service} has no other place, so it would have too few replicas. ${advice}`),
+    )
+  }
+
+  /** @returns the balancers that have answered */
+  #syncWithBalancers(): Promise<string[]> {
+    return this.#deps.state.syncWith(balancersIn(this.#deps.serf))
+  }
+
+  async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Answers> {
+    const { peers } = this.#deps
+    const options = { timeoutMs: ANSWER_MS }
+    const { answers } = await peers.askEach(balancers, 'GET /v1/own-drain', { server, pool }, options)
+    return new Map([...answers].sort(([a], [b]) => (a < b ? -1 : 1)))
+  }
+
+  /**
+   * Lets a balancer store the drain. All operators choose the balancer with the lowest name, so their drains get turns.
+   * @throws RefusedError, or the errors of `Peers.ask`
+   */
+  async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
+    const { peers, state } = this.#deps
+    const { force, reason, wait } = request
+    const order = { ...target, by: this.#operatorOf(request), force, reason, wait }
+    const answer = await peers.ask(balancer, 'POST /v1/own-drain', order)
+    if (answer.drainedAtMs === undefined)
+      refuseIfTooFewServers(new Map([[balancer, answer]]), drainRefusalText(target))
+    await state.syncWith([balancer])
+    const record = this.#drains.find(target)
+    if (record !== undefined) return record
+    throw new PeerUnreachableError(
+      `${balancer} has stored the drain of ${target.server}, but has not confirmed it; run the command again`,
+    )
+  }
+
+  /** Returns `user@node`, or only the node if the user is not known. */
+  #operatorOf(request: Pick<DrainRequest, 'user'>): string {
+    const node = this.#deps.serf.local().name
+    const user = request.user?.replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
+    if (user === undefined || user === '') return node
+    return user.includes(`@${node}`) ? user : `${user}@${node}` // the dashboard names the node itself
+  }
+
+  /** Returns all drains, or those of one server. */
+  #drainsOf(target: DrainTarget | undefined): DrainRecord[] {
+    const matches = ({ server, pool }: DrainRecord) =>
+      target === undefined || (server === target.server && (target.pool ?? pool) === pool)
+    return this.#drains.all().filter(matches)
+  }
+
+  /** Converts what an operator typed to names that balancers know. @throws NotFoundError */
+  #resolve(input: DrainTarget): DrainTarget {
+    const servers = namedServers(this.#deps.serf.members())
+    const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
+    if (!isServerName(server))
+      throw new NotFoundError(`${JSON.stringify(server)} cannot be the name of a server`)
+    if (pool !== undefined && !isPoolName(pool))
+      throw new NotFoundError(`${JSON.stringify(pool)} cannot be the name of a pool`)
+    return { server, pool }
+  }
+
+  /** @throws NotFoundError if no balancer knows the server or has a drain for it */
+  #assertKnown({ server, pool }: DrainTarget, answers: Answers): void {
+    const balancers = balancersIn(this.#deps.serf)
+    if (balancers.length === 0)
+      throw new NotFoundError('no balancer is alive in the ring; nothing is drained')
+    if (answers.size === 0)
+      throw new NotFoundError(
+        `no balancer answers (${balancers.join(', ')}); nothing is drained; try again`,
+      )
+    const isKnownTo = ({ servers, drainedAtMs, addresses }: OwnDrain) =>
+      servers > 0 || drainedAtMs !== undefined || addresses !== undefined
+    if ([...answers.values()].some(isKnownTo)) return
+    // A dead server is not in HAProxy. The drain is in force when it comes back.
+    const isInPool = ({ tags }: SerfMember) =>
+      poolsIn(tags).some(name => pool === undefined || name === pool)
+    const members = this.#deps.serf.members()
+    // A host with `scale` can have no replica now, or only workers.
+    const shares = [...sharesIn(members.find(({ name }) => name === server)?.tags ?? {}).values()]
+    if (shares.some(share => (pool ?? share.pool) === share.pool)) return
+    if (
+      members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
+    )
+      return
+    if (pool === undefined && balancers.includes(server) && answers.has(server))
+      throw new NotFoundError(
+        `${server} is a balancer without a server and without balancer.address, so nothing is drained. To stop it: muster leave`,
+      )
+    const place = pool === undefined ? 'any pool' : `pool ${pool}`
+    throw new NotFoundError(
+      `no server of ${place} is called ${server}; nothing is drained; use a name or an address from muster status`,
+    )
+  }
+
+  #report(record: DrainRecord, answers: Answers, { isUndone = false } = {}): DrainReport {
+    const silent = balancersIn(this.#deps.serf).filter(name => !answers.has(name))
+    const balancers = [...answers].map(([name, answer]) => ({
+      name,
+      sessions: answer.sessions,
+      oldestMs: answer.oldestMs,
+      bound: answer.hasStickyClients,
+      open: answer.getsNewClients,
+      confirmed: answer.drainedAtMs === (isUndone ? undefined : record.atMs),
+    }))
+    const ages = balancers.flatMap(({ oldestMs }) => oldestMs ?? [])
+    const isDone = balancers.every(
+      balancer => balancer.sessions === 0 && !balancer.bound && !balancer.open && balancer.confirmed,
+    )
+    const replicas = isUndone ? [] : remainingReplicas(record, this.#deps.serf.members())
+    const stopping = isUndone ? 0 : stoppingReplicas(record, this.#deps.serf.members())
+    const addresses = addressUseIn(answers, record.server)
+    const hasHandedOver =
+      addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
+    return {
+      server: record.server,
+      pool: record.pool,
+      by: record.by,
+      since: new Date(record.atMs).toISOString(),
+      reason: record.reason,
+      until: record.deadlineMs === undefined ? undefined : new Date(record.deadlineMs).toISOString(),
+      forced: record.forced,
+      takenBack: isUndone,
+      sessions: balancers.reduce((sum, balancer) => sum + balancer.sessions, 0),
+      oldestMs: ages.length === 0 ? undefined : Math.max(...ages),
+      done:
+        isDone &&
+        hasHandedOver &&
+        silent.length === 0 &&
+        (record.forced || replicas.length + stopping === 0),
+      ...(stopping > 0 && { stopping }),
+      ...(replicas.length > 0 && { replicas }),
+      heldBack: [...answers.values()].find(answer => answer.suspendedIn !== undefined)?.suspendedIn,
+      ...(addresses && { addresses }),
+      balancers,
+      silent,
+    }
+  }
+}
+
+/** A balancer knows its own connections first. */
+function addressUseIn(answers: Answers, server: string): AddressUse | undefined {
+  return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
+}
+
+/** @throws RefusedError if the server is a balancer that cannot hand over its addresses without harm */
+function refuseIfAddressesStay(server: string, answers: Answers, yes: boolean | undefined): void {
+  const own = answers.get(server)
+  // The fields of a refusal only go into a sentence, which takes any value.
+  const refusal = own?.moveRefusal as MoveRefusal | undefined
+  const reason =
+    own === undefined && (addressUseIn(answers, server)?.held ?? 0) > 0
+      ? `it holds a shared address, and its agent does not answer; ${FORCE_HINT}`
+      : moveRefusalText(refusal, yes)
+  if (reason !== undefined) throw new RefusedError(`${server} is not drained: ${reason}`, refusal)
+}
+
+function drainRefusalText({ server }: DrainTarget): (reason: string) => string {
+  return reason => `${server} is not drained: ${reason}; ${FORCE_HINT}`
+}
+
+/** @throws RefusedError if too few servers would be left */
+function refuseIfTooFewServers(
+  answers: ReadonlyMap<string, Pick<OwnDrain, 'poolBelowMinimum'>>,
+  refusalText: (reason: string) => string,
+): void {
+  const reason = findPoolBelowMinimum(answers)
+  if (reason !== undefined) throw new RefusedError(refusalText(toSentence(reason)), reason)
+}

@@ -1,0 +1,131 @@
+import type { TrafficReport } from '../../cluster/api/index.ts'
+import { type Address, type Clock, formatAddress } from '../../base/tools/index.ts'
+import type {
+  BalancerStatus,
+  CountRequests,
+  LongSessions,
+  ServerStatistics,
+  ServerStatus,
+} from '../haproxy/index.ts'
+import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
+import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
+import { type PoolNeighbour, Turns } from './turns.ts'
+
+/** The things that drains need of this node's balancer. */
+export interface BalancerForDrains {
+  status(): Pick<BalancerStatus, 'pools'>
+  /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
+  readonly countRequests: CountRequests
+  /** @throws MusterError if HAProxy does not answer */
+  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
+  /** By `backend/server`. @throws MusterError if HAProxy does not answer */
+  readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
+  /** The minimum number of servers in traffic. 0: the pool may be empty. */
+  minServers(pool: string): number
+  isSticky(pool: string): boolean
+  /** Counts the pool's failed requests since this agent's start. @throws MusterError if HAProxy does not answer */
+  countFailed(pool: string): Promise<number>
+  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  endEjection(pool: string, endpoint: string): void
+  /** Lets a failed member's server take traffic again, although it was down. @param endpoint `ip:port` */
+  readmit(pool: string, endpoint: string): void
+  updateServers(): void
+}
+
+export type PoolServer = ServerStatus & NamedServer
+
+const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+/** Also pools whose requests do not wait give their last server this time for its open requests. */
+const GRACE_PERIOD_MS_MIN = 1_000
+
+/** Answers services that ask about their place in a pool of this balancer. */
+export class PoolAnswers {
+  readonly #balancer: BalancerForDrains
+  readonly #isAvailable: (server: PoolServer) => boolean
+  readonly #deps: { readonly clock: Clock; readonly serf: Engine }
+  readonly #turns = new Turns()
+  #isStopping = false
+
+  /** @param isAvailable false for a server that gets no new clients, or will not soon */
+  constructor(
+    balancer: BalancerForDrains,
+    isAvailable: (server: PoolServer) => boolean,
+    deps: { readonly clock: Clock; readonly serf: Engine },
+  ) {
+    this.#balancer = balancer
+    this.#isAvailable = isAvailable
+    this.#deps = deps
+  }
+
+  stopTurns(): void {
+    this.#isStopping = true
+  }
+
+  /** @throws MusterError if HAProxy does not answer */
+  async answer({ phase, pool, ip, port }: PoolRequest): Promise<PoolAnswer> {
+    const found = this.#balancer.status().pools.find(({ name }) => name === pool)
+    const servers = (found?.servers ?? []).map(server => ({ ...server, pool }))
+    const server = servers.find(server => server.ip === ip && server.port === port)
+    const others = servers.filter(other => other !== server)
+    // Only somebody who has just replaced the service asks this. The failures were those of the old one.
+    if (phase === 'in' && server !== undefined) this.#balancer.endEjection(pool, formatAddress(server))
+    if (phase === 'close') await this.#balancer.countRequests([formatAddress({ ip, port })], 'close')
+    const isDrained = server?.reason.code === 'drained' || server?.reason.code === 'disabled'
+    const isLast =
+      phase === 'last' && server !== undefined && !isDrained && !others.some(this.#isAvailable)
+    return {
+      failed: phase === 'in' || phase === 'last' ? await this.#balancer.countFailed(pool) : undefined,
+      last: isLast ? await this.#lastServerUse(server, found?.holdMs ?? 0) : undefined,
+      hasPool: found !== undefined && !this.#isStopping,
+      isInTraffic: server?.state === 'ready',
+      isDrained,
+      isEjected: server !== undefined && isFoundBroken(server),
+      awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
+      ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
+    }
+  }
+
+  async #lastServerUse(server: PoolServer, holdMs: number): Promise<LastServerUse> {
+    const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
+    const gracePeriodMs = Math.max(GRACE_PERIOD_MS_MIN, Math.floor(holdMs / 2))
+    const { sessions: open = 0, agesMs = [] } = requests ?? {}
+    return { gracePeriodMs, open, long: agesMs.filter(ageMs => ageMs >= gracePeriodMs).length }
+  }
+
+  #askForTurn(server: PoolServer, others: readonly PoolServer[]): string | undefined {
+    const { pool } = server
+    const present = others.filter(other => other.liveness === 'alive' || this.#isAvailable(other))
+    // These members run a service of the pool that is not ready.
+    const unready = this.#deps.serf
+      .members()
+      .filter(({ status, tags }) => status === 'alive' && unreadyPoolsIn(tags).includes(pool))
+    const neighbours: PoolNeighbour[] = [
+      ...present.map(other => ({ member: memberOf(other), isInTraffic: this.#isAvailable(other) })),
+      ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),
+    ]
+    const min = this.#balancer.minServers(pool)
+    return this.#turns.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
+  }
+
+  async #countTraffic(pool: string, address: Address): Promise<TrafficReport> {
+    const all = await this.#balancer.serverStatistics()
+    const inPool = all.filter(({ backend }) => poolOf(backend) === pool)
+    const isOwn = (statistics: ServerStatistics) => statistics.address === formatAddress(address)
+    const sum = (servers: readonly ServerStatistics[], count: 'requests' | 'errors5xx') =>
+      servers.reduce((total, { traffic }) => total + traffic[count], 0)
+    const [own, others] = [inPool.filter(isOwn), inPool.filter(pool => !isOwn(pool))]
+    return {
+      requests: sum(own, 'requests'),
+      errors5xx: sum(own, 'errors5xx'),
+      otherRequests: sum(others, 'requests'),
+      otherErrors5xx: sum(others, 'errors5xx'),
+    }
+  }
+}
+
+/** A new server is often silent for seconds, while it loads its code. So a hang counts only when it is confirmed. */
+function isFoundBroken({ state, reason }: ServerStatus): boolean {
+  return reason.code === 'ejected' && (reason.cause === 'failing' || state === 'maint')
+}

@@ -1,0 +1,143 @@
+/** The questions that stopping services and leaving hosts ask all balancers. They need no ring key. */
+import { isIP } from 'node:net'
+import * as z from 'zod'
+import type { OwnDrain, TrafficReport } from '../../cluster/api/index.ts'
+import type { Address } from '../../base/tools/index.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
+import { isServerName } from '../pool/index.ts'
+import type { Call } from '../../cluster/peers/index.ts'
+import type { PoolBelowMinimum } from './sentences.ts'
+
+/** Maximum wait for an answer. Balancers ask HAProxy first. */
+const ANSWER_MS = 1_000
+/** Time limit for the answers to a stopping service, and the minimum time from one query to the next. */
+export const QUERY_MS = 250
+
+/** Asks whether a balancer still uses a stopping service. */
+export interface ServiceDrainRequest extends Address {
+  /** `drain`: only clients of sticky pools may still use the service. `out`: nobody may. */
+  readonly phase: 'drain' | 'out'
+  /** Asks for `tunnels`, too. For that, HAProxy must list all its sessions. */
+  readonly withTunnels?: boolean | undefined
+}
+
+/**
+ * Asks about a service in its pool. `in`: does it get traffic? `turn`: may it stop now? `last`: is it
+ * the pool's last server? `close` ends its open requests, if it is out of traffic.
+ */
+export interface PoolRequest extends Address {
+  readonly phase: 'in' | 'turn' | 'last' | 'close'
+  readonly pool: string
+}
+
+/** The traffic counts are 0, except in answers to `in`. */
+export interface PoolAnswer extends TrafficReport {
+  /** False also if the balancer is stopping. Then its answer does not count. */
+  readonly hasPool: boolean
+  readonly isInTraffic: boolean
+  /** True if an operator has drained the server. */
+  readonly isDrained: boolean
+  /** True if the server is out of traffic because of its answers. */
+  readonly isEjected: boolean
+  /** The server that must take traffic again before this one may stop. */
+  readonly awaits?: string | undefined
+  /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
+  readonly failed?: number | undefined
+  /** For `last`, if no other server of the pool takes new clients. */
+  readonly last?: LastServerUse | undefined
+}
+
+/** The open requests of a pool's last server. */
+export interface LastServerUse {
+  /** How long the pool can be without a server, so that time is left for the next one's start. */
+  readonly gracePeriodMs: number
+  /** The open requests, and those among them that are older than `gracePeriodMs`. */
+  readonly open: number
+  readonly long: number
+}
+
+export interface ServiceDrainAnswer
+  extends Pick<OwnDrain, 'sessions' | 'hasStickyClients' | 'poolBelowMinimum'> {
+  /** Only in a sticky pool: the time since the server's last request, at most `STICKY_SESSION_MS`. */
+  readonly quietMs?: number | undefined
+  /** Only if asked for: the part of `sessions` that are WebSockets, or connections of mode tcp. */
+  readonly tunnels?: number | undefined
+}
+
+/** Returns the first pool that a balancer says would have too few servers, as a message. */
+export function findPoolBelowMinimum(
+  answers: Iterable<readonly [balancer: string, Pick<OwnDrain, 'poolBelowMinimum'>]>,
+): PoolBelowMinimum | undefined {
+  for (const [balancer, { poolBelowMinimum }] of answers) {
+    if (poolBelowMinimum === undefined) continue
+    const { pool, has, drained, min } = poolBelowMinimum
+    const left = has - drained
+    return { code: 'below-minimum', pool, has, without: drained, min, balancer, left }
+  }
+  return undefined
+}
+
+const count = z.number().min(0)
+const pool = z.string().refine(isPoolName)
+const address = {
+  ip: z.string().refine(ip => isIP(ip) !== 0 && !ip.includes('%')),
+  port: z.int().min(0).max(65_535),
+}
+const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
+
+/** Asks who still uses a stopping service. */
+export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
+  name: 'service-use',
+  request: z.object({
+    ...address,
+    phase: z.enum(['drain', 'out']),
+    withTunnels: z.boolean().optional(),
+  }),
+  answer: z
+    .object({
+      sessions: count,
+      hasStickyClients: z.boolean(),
+      poolBelowMinimum,
+      quietMs: count.optional(),
+      tunnels: count.optional(),
+    })
+    // An invalid answer counts as 1 open request, so that no process is stopped too early.
+    .catch({ sessions: 1, hasStickyClients: false }),
+  timeoutMs: QUERY_MS,
+}
+
+/** Asks an agent with `api.traefik` whether its Traefik still has a stopping service. */
+export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
+  name: 'traefik-use',
+  request: z.object(address),
+  answer: z.object({ isInUse: z.boolean() }),
+  timeoutMs: ANSWER_MS,
+}
+
+/** Asks about a service's place in its pool. */
+export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
+  name: 'pool',
+  request: z.object({ ...address, phase: z.enum(['in', 'turn', 'last', 'close']), pool }),
+  answer: z.object({
+    hasPool: z.boolean(),
+    isInTraffic: z.boolean(),
+    isDrained: z.boolean(),
+    isEjected: z.boolean(),
+    awaits: z.string().optional(),
+    failed: count.optional(),
+    last: z.object({ gracePeriodMs: count, open: count, long: count }).optional(),
+    requests: count.int(),
+    errors5xx: count.int(),
+    otherRequests: count.int(),
+    otherErrors5xx: count.int(),
+  }),
+  timeoutMs: ANSWER_MS,
+}
+
+/** Asks whether the pools keep their minimum without a member's servers. The request is the member's name. */
+export const LEAVE_CALL: Call<string, Pick<OwnDrain, 'poolBelowMinimum'>> = {
+  name: 'leave',
+  request: z.string().refine(isServerName),
+  answer: z.object({ poolBelowMinimum }),
+  timeoutMs: ANSWER_MS,
+}

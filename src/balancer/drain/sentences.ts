@@ -1,0 +1,54 @@
+/** The alerts of a service that waits to stop, and the sentence of a drain that is refused. */
+import { type AlertTypes, count, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
+
+/** Numbers of servers in a pool that would have too few after a drain. */
+export interface ServerCounts {
+  readonly pool: string
+  /** Servers in traffic now. */
+  readonly has: number
+  /** Servers that the drain would take out of traffic. */
+  readonly drained: number
+  readonly min: number
+}
+
+/** After a drain, only `left` servers would remain in a pool of `balancer`. */
+export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
+  readonly code: 'below-minimum'
+  readonly balancer: string
+  /** The same number as `drained`. */
+  readonly without: number
+  readonly left: number
+}
+
+/** A service cannot stop yet. */
+export type DrainAlert =
+  /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
+  | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
+  | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
+
+export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
+  'stop-waits': {
+    ...OF_SERVICE,
+    level: 'error',
+    title: { present: 'cannot stop yet', past: 'could not stop' },
+    sentence: ({ service, silent }) =>
+      say`${service} is being stopped and waits for an answer from ${silent}`,
+  },
+  'turn-waits': {
+    ...OF_SERVICE,
+    level: 'warning',
+    sentence: ({ service, member }) =>
+      say`${service} keeps running until ${member} takes traffic, because its pool has no other server`,
+  },
+}
+
+export const DRAIN_SENTENCES: Sentences<PoolBelowMinimum> = {
+  'below-minimum': ({ pool, has, balancer, min, left }) =>
+    say`pool ${pool} has ${count(has, 'server')} in traffic on ${balancer} and must keep ${min}; ${left} would remain`,
+}
+
+export const toSentence = sentenceMaker<DrainAlert | PoolBelowMinimum>({
+  code: { ...DRAIN_ALERTS, ...DRAIN_SENTENCES },
+})

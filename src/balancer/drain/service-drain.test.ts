@@ -1,0 +1,188 @@
+import { expect, test } from 'vitest'
+import type { Clock } from '../../base/tools/index.ts'
+import type { ServiceDrainAnswer } from './queries.ts'
+import {
+  type QueryBalancers,
+  type WaitOptions,
+  waitUntilUnused,
+  withStickySessions,
+} from './service-drain.ts'
+
+/** Every wait is over at once, and that much later. */
+function hurriedClock(): Clock & { nowMs(): number } {
+  let nowMs = 0
+  return {
+    nowMs: () => nowMs,
+    wallMs: () => nowMs,
+    after(delayMs, fn) {
+      queueMicrotask(() => {
+        nowMs += delayMs
+        fn()
+      })
+      return { cancel: () => undefined }
+    },
+  }
+}
+
+interface FakeBalancers {
+  alive: readonly string[]
+  rounds: number
+  readonly ask: QueryBalancers
+}
+
+/** @param text `REQUESTS[ STICKY[ POOL HAS DRAINED MIN]]` */
+function answerFrom(text: string): ServiceDrainAnswer {
+  const [sessions, sticky, pool, has, drained, min] = text.split(' ')
+  const poolBelowMinimum =
+    pool === undefined
+      ? undefined
+      : { pool, has: Number(has), drained: Number(drained), min: Number(min) }
+  return { sessions: Number(sessions), hasStickyClients: sticky === '1', poolBelowMinimum }
+}
+
+/**
+ * Balancers that give these answers, question by question; the last answer stays. `undefined`: the
+ * balancer does not answer.
+ */
+function cluster(answers: Record<string, readonly (string | undefined)[]>): FakeBalancers {
+  const answerOf = ([name, all]: readonly [string, readonly (string | undefined)[]], round: number) => {
+    const text = all[Math.min(round, all.length - 1)]
+    return text === undefined ? [] : [[name, answerFrom(text)] as const]
+  }
+  const made: FakeBalancers = {
+    alive: Object.keys(answers),
+    rounds: 0,
+    ask: async () => {
+      const round = made.rounds++
+      return {
+        balancers: made.alive,
+        answers: new Map(Object.entries(answers).flatMap(entry => answerOf(entry, round))),
+      }
+    },
+  }
+  return made
+}
+
+const requests = (sessions: number) => ({ sessions, hasStickyClients: false })
+
+const drain = (
+  { ask }: FakeBalancers,
+  options: WaitOptions = {},
+  signal = new AbortController().signal,
+) => waitUntilUnused(ask, 'drain', hurriedClock(), signal, options)
+
+test('a drain ends when no balancer has a request or a sticky client left', async () => {
+  const ring = cluster({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
+  expect(await drain(ring)).toEqual({
+    usedBy: new Map(),
+    silent: [],
+    poolBelowMinimum: undefined,
+  })
+  expect(ring.rounds).toBe(5)
+})
+
+test('balancers are asked once a second while requests are open, and once more when the time is up', async () => {
+  const ring = cluster({ a: ['12'], b: ['0'] })
+  expect(await drain(ring, { untilMs: 30_200 })).toMatchObject({
+    usedBy: new Map([['a', requests(12)]]),
+  })
+  expect(ring.rounds).toBe(33)
+})
+
+test('when the time is up, the result has the last answer of each balancer', async () => {
+  const ring = cluster({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
+  expect(await drain(ring, { untilMs: 600 })).toEqual({
+    usedBy: new Map([
+      ['a', requests(3)],
+      ['b', { sessions: 0, hasStickyClients: true }],
+    ]),
+    silent: [],
+    poolBelowMinimum: {
+      code: 'below-minimum',
+      pool: 'web',
+      has: 1,
+      without: 1,
+      min: 1,
+      balancer: 'c',
+      left: 0,
+    },
+  })
+})
+
+/** The silent balancers after each question; only changes. */
+function silences() {
+  const named: string[][] = []
+  const afterQuery = ({ silent }: { readonly silent: readonly string[] }) => {
+    if (silent.join() !== (named.at(-1) ?? []).join()) named.push([...silent])
+  }
+  return { named, afterQuery }
+}
+
+test('a silent balancer is listed after one second, and the service waits for it until the time is up', async () => {
+  const { named, afterQuery } = silences()
+  const ring = cluster({ a: ['0'], b: [undefined] })
+  const outcome = await drain(ring, { untilMs: 3_000, afterQuery })
+  expect(outcome).toMatchObject({ silent: ['b'], usedBy: new Map() })
+  expect(named).toEqual([['b']])
+})
+
+test('with `silent: wait` a service waits until silent balancers answer or have failed', async () => {
+  const answering = cluster({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
+  expect(await drain(answering, { untilMs: 1_000, ifSilent: 'wait' })).toMatchObject({ silent: [] })
+  expect(answering.rounds).toBe(41)
+  const failing = cluster({ a: ['0'], b: [undefined] })
+  const { named, afterQuery } = silences()
+  const outcome = await drain(failing, {
+    untilMs: 1_000,
+    ifSilent: 'wait',
+    afterQuery: now => {
+      afterQuery(now)
+      if (now.silent.length > 0) failing.alive = ['a'] // its failure is found
+    },
+  })
+  expect(outcome).toEqual({
+    usedBy: new Map(),
+    silent: [],
+    poolBelowMinimum: undefined,
+  })
+  expect(named).toEqual([['b'], []])
+})
+
+test('a process may be stopped when two queries in a row find no requests', async () => {
+  const ring = cluster({ a: ['1', '0', '1', '0', '0'], b: ['0'] })
+  await waitUntilUnused(ring.ask, 'out', hurriedClock(), new AbortController().signal)
+  expect(ring.rounds).toBe(5)
+})
+
+test('a drain that is aborted asks the balancers once more', async () => {
+  const hurry = new AbortController()
+  hurry.abort()
+  expect(await drain(cluster({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
+    usedBy: new Map([['a', requests(7)]]),
+  })
+})
+
+test('a drain ends at once in a cluster without balancers', async () => {
+  expect(await drain(cluster({}))).toEqual({
+    usedBy: new Map(),
+    silent: [],
+    poolBelowMinimum: undefined,
+  })
+})
+
+test('sticky clients are waited for until 30 minutes after the last click, also if a reload forgets it', async () => {
+  const clock = hurriedClock()
+  const [clickMs, reloadMs] = [600_000, 900_000]
+  const ask: QueryBalancers = async () => {
+    const isKnown = clock.nowMs() >= clickMs && clock.nowMs() < reloadMs
+    const quietMs = isKnown ? clock.nowMs() - clickMs : 1_800_000
+    return { balancers: ['a'], answers: new Map([['a', { ...requests(0), quietMs }]]) }
+  }
+  await waitUntilUnused(
+    withStickySessions(ask, clock, () => true),
+    'drain',
+    clock,
+    new AbortController().signal,
+  )
+  expect(Math.floor(clock.nowMs() / 60_000)).toBe(40)
+})

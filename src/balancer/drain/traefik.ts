@@ -1,0 +1,28 @@
+import { type Address, type Clock, sleep } from '../../base/tools/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import { traefikAgentsIn } from '../../cluster/tags/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { TRAEFIK_CALL } from './queries.ts'
+
+/** Traefik asks once a second at best. */
+const POLL_MS = 500
+
+/**
+ * Waits until each Traefik has fetched a document without a server that is withdrawn. Asks at least once.
+ * @returns the agents that have not confirmed it at `untilMs`, or at the abort
+ */
+export async function waitForTraefik(
+  server: Address,
+  untilMs: number,
+  { serf, peers, clock }: { readonly serf: Engine; readonly peers: PeerQueries; readonly clock: Clock },
+  signal: AbortSignal,
+): Promise<string[]> {
+  const confirmed = new Set<string>()
+  const pending = () => traefikAgentsIn(serf).filter(name => !confirmed.has(name))
+  for (;;) {
+    const answers = await peers.askNodes(TRAEFIK_CALL, pending(), server)
+    for (const [name, { isInUse }] of answers) if (!isInUse) confirmed.add(name)
+    if (pending().length === 0 || signal.aborted || clock.nowMs() >= untilMs) return pending()
+    await sleep(clock, POLL_MS, signal).catch(() => undefined)
+  }
+}

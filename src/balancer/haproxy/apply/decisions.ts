@@ -1,0 +1,442 @@
+import { isIP } from 'node:net'
+import { isDeepStrictEqual } from 'node:util'
+import {
+  backoffMs,
+  type Clock,
+  formatAddress,
+  groupBy,
+  JobQueue,
+  Listeners,
+  type Log,
+  probe,
+  type ProbeResult,
+  type ProbeTarget,
+  sleep,
+} from '../../../base/tools/index.ts'
+import {
+  type Decided,
+  type DetectionChange,
+  detectionChanges,
+  type DetectionSettings,
+  type Detection,
+  isServing,
+  type MemberStates,
+  newServer,
+  type ObservedServer,
+  poolOf,
+  type Reason,
+  type Server,
+  serverKey,
+  ServerTable,
+  type WantedServer,
+} from '../../pool/index.ts'
+import { hashes, livenessProbeOf, probeTargetOf } from '../config/config.ts'
+import type { PoolSettings } from '../config/schema.ts'
+import { backendOf, serverLines } from '../file/config-structure.ts'
+import type { Observation } from '../plan/change.ts'
+import type { Layout } from '../plan/layout.ts'
+import { adoptServers, type FormerState } from './adoption.ts'
+import type { TrafficSample } from './connection-limits.ts'
+
+/** The checks of a server have begun to fail or to pass. */
+export interface CheckChange {
+  readonly pool: string
+  readonly server: string
+  readonly address: string
+  readonly before: 'ready' | 'down'
+  readonly after: 'ready' | 'down'
+  readonly reason: Reason
+}
+
+export interface DecisionDeps {
+  readonly clock: Clock
+  readonly log: Log
+}
+
+type ObservedServers = Pick<Observation, 'servers' | 'loaded'>
+
+const DRAIN_TIMEOUT_MS = 30_000
+/**
+ * Maximum number of removed servers to remember. HAProxy keeps them if it refuses the new file.
+ */
+const REMOVED_MAX = 4_096
+
+/** Collects the input for the decisions of `table`: members, HAProxy's servers and probes. */
+export class Decisions {
+  readonly table: ServerTable
+  readonly detectionListeners: Listeners<DetectionChange>
+  readonly checkListeners: Listeners<CheckChange>
+  detections: readonly Detection[] = []
+  /** The keys of servers whose line in a user's template has `backup`. */
+  readonly backupKeys = new Set<string>()
+  /** Retries by pool, since this agent's start or HAProxy's last reload. */
+  readonly retries = new Map<string, number>()
+  /** When this node first joined the cluster, ms of the clock. */
+  joinedAtMs: number | undefined
+  readonly #deps: DecisionDeps
+  readonly #prober: Prober
+  /** Asks silent and ejected servers for a sign of life. */
+  readonly #livenessProber: Prober
+  /** Servers that no longer belong to a pool. HAProxy may still have them. */
+  readonly #removed = new Map<string, Readonly<Server>>()
+  /** By `backend/server`: the endpoints of members, if the template has given the server another port, or none. */
+  readonly #endpointsByServer = new Map<string, readonly string[]>()
+  #layout: Layout
+  /** Something has happened that may change the last decision. */
+  #isStale = true
+  #isStopped = false
+  /** HAProxy has servers in traffic, but it is unknown which of them belong to members. */
+  #areMembersUnknown = false
+
+  constructor(layout: Layout, deps: DecisionDeps, wake: () => void) {
+    this.#layout = layout
+    this.#deps = deps
+    this.detectionListeners = new Listeners('detections', deps.log)
+    this.checkListeners = new Listeners('checks', deps.log)
+    this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
+    this.table.disabledAt = server => this.#layout.staticServers()?.disabledAt(server)
+    this.#prober = new Prober(deps, {
+      timeoutMs: PROBE_TIMEOUT_MS,
+      isNeeded: key => this.table.needsProbe(key),
+      onResult: (key, { problem }) => {
+        if (!this.table.recordProbe(key, problem === undefined) || this.#isStale) return // if stale, a decision follows
+        this.#isStale = true
+        wake()
+      },
+    })
+    this.#livenessProber = new Prober(deps, {
+      timeoutMs: LIVENESS_TIMEOUT_MS,
+      isNeeded: () => true,
+      onResult: (key, { failure, code = 0 }) => {
+        const outliers = this.table.outlierDetection.outliersOf(
+          this.table.byKey(key)?.wanted.pool ?? '',
+        )
+        if (failure !== 'late') outliers?.recordProbe(key, code >= 500, deps.clock.nowMs())
+        this.#updateLivenessProbes()
+      },
+    })
+  }
+
+  setLayout(layout: Layout): void {
+    this.#layout = layout
+    this.#isStale = true
+  }
+
+  setServers(servers: readonly WantedServer[], members: MemberStates | undefined): void {
+    this.table.update(servers, members, this.#deps.clock.nowMs())
+    this.#freeStaticServers(servers)
+    this.#isStale = true
+    this.#updateProbes() // at once, not only with the next decision
+  }
+
+  /**
+   * Some servers are on the user's own lines. While their member stops, they stay drained. When it has
+   * left, HAProxy's checks decide about them again.
+   */
+  #freeStaticServers(servers: readonly WantedServer[]): void {
+    const staticServers = this.#layout.staticServers()
+    if (staticServers === undefined) return
+    const hasLeft = ({ liveness }: WantedServer) => liveness === 'left' || liveness === 'reaped'
+    const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
+    const claimed = new Set(servers.filter(server => !hasLeft(server)).map(keyOf))
+    for (const wanted of servers.filter(hasLeft)) {
+      const key = keyOf(wanted)
+      const isInTable = this.table.get(wanted.pool, formatAddress(wanted)) !== undefined
+      if (isInTable || claimed.has(key) || !staticServers.includes(wanted)) continue
+      this.#removed.set(key, newServer(wanted, this.#deps.clock.nowMs()))
+    }
+  }
+
+  /** Lets outlier detection judge the servers by their traffic. @returns true if that needs a new decision */
+  sample({ servers }: TrafficSample, observed: Observation['servers'] | undefined): boolean {
+    const { table } = this
+    for (const { pool, retries } of servers)
+      this.retries.set(pool, (this.retries.get(pool) ?? 0) + retries)
+    const traffic = new Map(servers.map(server => [serverKey(server.pool, server.address), server]))
+    const checking = new Set<string>()
+    for (const [key, server] of observed ?? [])
+      if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
+    const settingsOf = (pool: string) => detectionSettingsOf(this.#layout.config.pools[pool])
+    table.outlierDetection.sample(
+      table.all(),
+      { traffic, checking },
+      settingsOf,
+      this.#deps.clock.nowMs(),
+    )
+    this.#updateLivenessProbes()
+    const reports = table.outlierDetection.reports(this.#layout.inOwnPools(table.all()))
+    const hasNews = !isDeepStrictEqual(reports, this.detections)
+    this.#isStale ||= hasNews
+    return hasNews
+  }
+
+  /** The IP addresses of the servers that leave. The next decision needs their `show stat`. */
+  get needsStatistics(): ReadonlySet<string> {
+    const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
+      liveness === 'left' || liveness === 'unlisted' || drainingSinceMs !== undefined
+    const leaving = this.table.all().filter(isLeaving)
+    return new Set(leaving.map(({ wanted }) => wanted.ip))
+  }
+
+  /** A new decision is needed, even if HAProxy has not changed. */
+  get isDue(): boolean {
+    return this.#isStale || this.needsStatistics.size > 0
+  }
+
+  /** @returns undefined as long as it is unknown which servers belong to members */
+  decide(observed: ObservedServers): Decided | undefined {
+    this.#isStale = false
+    this.#observe(observed)
+    if (this.#areMembersUnknown) {
+      const needsMembers = Object.keys(this.#layout.config.pools).some(
+        pool => !this.table.isFullyListed(pool),
+      )
+      if (this.joinedAtMs === undefined && needsMembers) return undefined
+      this.#areMembersUnknown = false
+      for (const server of this.table.all()) server.isProven ||= isServing(server) // needs no probe
+    }
+    return this.decideWithoutObserving()
+  }
+
+  decideWithoutObserving(): Decided {
+    const { clock, log } = this.#deps
+    const times = {
+      nowMs: clock.nowMs(),
+      joinedAtMs: this.joinedAtMs,
+      drainTimeoutMs: DRAIN_TIMEOUT_MS,
+    }
+    const decided = this.table.decide(times)
+    for (const { wanted, decision } of this.#layout.inOwnPools(decided.removed))
+      log.info({ pool: wanted.pool, server: wanted.name, reason: decision.reason }, 'server taken out')
+    for (const server of decided.removed) {
+      this.#layout.releaseSlot(server)
+      if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
+    }
+    this.#layout.assignSlots(decided.servers)
+    this.#reportDetections(this.#layout.inOwnPools(decided.servers))
+    this.#updateProbes()
+    return { ...decided, removed: [...this.#removed.values()] } // with those of earlier decisions
+  }
+
+  /** Call this when HAProxy no longer has the removed servers. */
+  forgetRemoved(): void {
+    this.#removed.clear()
+  }
+
+  /** @param server such as `web/app-1` @returns undefined if its address in HAProxy says whose it is */
+  endpointsOf(server: string): readonly string[] | undefined {
+    return this.#endpointsByServer.get(server)
+  }
+
+  probeProblemOf(key: string): string | undefined {
+    return this.#prober.problemOf(key)
+  }
+
+  /**
+   * Takes over the servers of a former agent. If it is unknown which servers in HAProxy belong
+   * to members, nothing is changed until this node has joined the cluster.
+   */
+  takeOver(former: FormerState): void {
+    const { loaded, servers, savedServers } = former
+    adoptServers({ table: this.table, layout: this.#layout, nowMs: this.#deps.clock.nowMs() }, former)
+    if (servers === undefined) return
+    const staticServers = this.#layout.staticServers()
+    const isAnyServing = [...servers].some(
+      // Ignore the queue, the socket where requests wait for a server. It has no IP address.
+      ([key, { ip, admin, isUp }]) =>
+        isIP(ip) !== 0 && !staticServers?.keys.has(key) && admin === 'ready' && isUp,
+    )
+    const isAnyAdopted = this.#layout.inOwnPools(this.table.all()).length > 0
+    this.#areMembersUnknown = isAnyServing && savedServers === undefined && !isAnyAdopted
+    this.#observe({ servers, loaded })
+    // A new server is in `drain` until a probe succeeds, so a server in `drain` may need one.
+    for (const server of this.table.all())
+      if (server.observed?.admin === 'drain') server.isProven = false
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    for (const prober of [this.#prober, this.#livenessProber]) prober.setTargets(new Map())
+  }
+
+  #observe(observed: ObservedServers): void {
+    const nowMs = this.#deps.clock.nowMs()
+    this.#endpointsByServer.clear()
+    this.backupKeys.clear()
+    for (const server of this.table.observe(this.#serverFinder(observed), nowMs))
+      if (this.#layout.hasPool(server.wanted.pool)) this.checkListeners.notify(checkChangeOf(server))
+  }
+
+  /**
+   * Returns a function that finds a server in HAProxy by its address. If a user's template
+   * has set another port, or none, finds the server by its IP address. The server's `sessions`
+   * include those in the pool's second backend, `<pool>.unsafe`.
+   */
+  #serverFinder({ servers, loaded }: ObservedServers): (server: Server) => ObservedServer | undefined {
+    const lines = serverLines(loaded)
+    const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
+    // Leave out servers with `track`: they only repeat the check results of others.
+    const inHaproxy: [string, ObservedServer][] = []
+    for (const entry of servers) if (lines.get(entry[0])?.track === undefined) inHaproxy.push(entry)
+    const byEndpoint = groupBy(inHaproxy, ([, state]) => formatAddress(state))
+    let byName: typeof byEndpoint | undefined // made only if an address is not found
+    const findByName = ({ pool, host, ip }: WantedServer) => {
+      byName ??= groupBy(inHaproxy, ([key, state]) => `${key.slice(key.indexOf('/') + 1)} ${state.ip}`)
+      const sameName = byName.get(`${host} ${ip}`) ?? []
+      return sameName.filter(([, state]) => this.table.get(pool, formatAddress(state)) === undefined)
+    }
+    const statics = this.#layout.staticServers()
+    const withoutPort = groupBy(
+      statics === undefined ? [] : inHaproxy.filter(([key]) => lines.get(key)?.ipWithoutPort),
+      ([key, { ip }]) => `${statics?.poolOf(backendOf(key))} ${ip}`,
+    )
+    return ({ endpoint, wanted }) => {
+      const { pool } = wanted
+      // If this pool has a backend, skip other pools' backends, because they may have other
+      // checks.
+      const isSearched = (backend: string) => !backends.has(pool) || !this.#layout.hasPool(backend)
+      const exact = byEndpoint.get(endpoint)
+      const others = withoutPort.get(`${pool} ${wanted.ip}`) ?? (exact ? [] : findByName(wanted))
+      for (const [key] of others)
+        this.#endpointsByServer.set(key, [...(this.endpointsOf(key) ?? []), endpoint])
+      const matches = others.length === 0 ? (exact ?? []) : [...(exact ?? []), ...others]
+      const inOwnBackend = matches.filter(([key]) => backendOf(key) === pool)
+      const found =
+        inOwnBackend.length > 0 ? inOwnBackend : matches.filter(([key]) => isSearched(backendOf(key)))
+      // A free slot keeps its last address, so several servers can match. Prefer one in use.
+      const [key = '', state] =
+        found.findLast(([, { admin }]) => admin !== 'maint') ?? found.at(-1) ?? []
+      if (lines.get(key)?.backup === true) this.backupKeys.add(serverKey(pool, endpoint))
+      if (state?.sessions === undefined) return state
+      const unsafe = servers.get(key.replace('/', '.unsafe/'))
+      return { ...state, sessions: state.sessions + (unsafe?.sessions ?? 0) }
+    }
+  }
+
+  #reportDetections(servers: readonly Readonly<Server>[]): void {
+    const acting = this.table.outlierDetection.reports(servers)
+    const changes = detectionChanges(this.detections, acting)
+    this.detections = acting
+    for (const change of changes) {
+      const { isActing, ...what } = change
+      const sentence = isActing ? 'outlier detection has found a fault' : 'a fault of a pool is over'
+      this.#deps.log.warn({ detector: change.detector, pool: change.pool, what }, sentence)
+      this.detectionListeners.notify(change)
+    }
+  }
+
+  /** Probes new servers, and those of failed members if HAProxy does not check them. */
+  #updateProbes(): void {
+    const targets = new Map<string, ProbeTarget>()
+    for (const { key, wanted, isProven, decision, liveness, uncheckedAddress } of this.table.all()) {
+      const isEntering = decision.targetState === 'entering' && !isProven
+      const addressIfFailed = liveness === 'failed' ? uncheckedAddress : undefined
+      const address = isEntering ? wanted : addressIfFailed
+      if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
+      targets.set(key, probeTargetOf(this.#layout.config.pools[wanted.pool], address.ip, address.port))
+    }
+    this.#prober.setTargets(targets)
+  }
+
+  #updateLivenessProbes(): void {
+    if (this.#isStopped) return
+    const targets = new Map<string, ProbeTarget>()
+    for (const key of this.table.outlierDetection.probed()) {
+      const { wanted, observed } = this.table.byKey(key) ?? {}
+      const settings = this.#layout.config.pools[wanted?.pool ?? '']
+      if (wanted === undefined || settings === undefined) continue
+      // A template can give the server another port.
+      targets.set(key, livenessProbeOf(settings, observed?.port ? observed : wanted))
+    }
+    this.#livenessProber.setTargets(targets)
+  }
+}
+
+function detectionSettingsOf(settings: PoolSettings | undefined): DetectionSettings | undefined {
+  if (settings?.outliers !== true) return undefined
+  const { mode, check, timeouts, sticky } = settings
+  const canVisitorsChoose = sticky !== null || hashes(settings)
+  const outliers = { checkMs: check.timeout, serverMs: timeouts.server, canVisitorsChoose }
+  return { outliers: mode === 'http' ? outliers : undefined }
+}
+
+function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
+  const server = { pool: wanted.pool, server: wanted.name, address: endpoint }
+  return observed?.isUp === true
+    ? { ...server, before: 'down', after: 'ready', reason: { code: 'checks-pass' } }
+    : { ...server, before: 'ready', after: 'down', reason: { code: 'checks-fail' } }
+}
+
+const PROBE_TIMEOUT_MS = 1_000
+/** A probe waits behind the requests of a busy server. A new one would go to the end of the line again. */
+const LIVENESS_TIMEOUT_MS = 30_000
+/** If thousands of probes run at the same time, most of them time out. */
+const PROBES_MAX = 256
+/** The pause after a good probe, and the longest pause after failed ones. */
+const PAUSE_MS = 1_000
+/** The pause after the first failed probe. It doubles with each further failure. */
+const RETRY_MS_MIN = 50
+
+interface ProbedServer {
+  readonly target: ProbeTarget
+  readonly abort: AbortController
+  problem: string | undefined
+}
+
+interface ProbeOwner {
+  readonly timeoutMs: number
+  /** Tells whether a probe is still needed. Otherwise 5,000 new servers would be probed each second, and their decision would not get its turn. */
+  isNeeded(key: string): boolean
+  onResult(key: string, result: ProbeResult): void
+}
+
+/** Probes servers repeatedly until they are no longer among the targets. */
+class Prober {
+  readonly #deps: DecisionDeps
+  readonly #owner: ProbeOwner
+  readonly #servers = new Map<string, ProbedServer>()
+  readonly #queue = new JobQueue(PROBES_MAX)
+
+  constructor(deps: DecisionDeps, owner: ProbeOwner) {
+    this.#deps = deps
+    this.#owner = owner
+  }
+
+  /** Probes these servers and no others. Probes of unchanged targets go on. */
+  setTargets(targets: ReadonlyMap<string, ProbeTarget>): void {
+    for (const [key, { abort, target }] of this.#servers) {
+      if (isDeepStrictEqual(target, targets.get(key))) continue
+      abort.abort()
+      this.#servers.delete(key)
+    }
+    for (const [key, target] of targets) {
+      if (this.#servers.has(key)) continue
+      const server: ProbedServer = { target, abort: new AbortController(), problem: undefined }
+      this.#servers.set(key, server)
+      void this.#run(key, server)
+    }
+  }
+
+  problemOf(key: string): string | undefined {
+    return this.#servers.get(key)?.problem
+  }
+
+  async #run(key: string, server: ProbedServer): Promise<void> {
+    const { clock } = this.#deps
+    const { signal } = server.abort
+    let failures = 0
+    while (!signal.aborted) {
+      const options = { timeoutMs: this.#owner.timeoutMs, clock, signal }
+      const result = await this.#queue.run(async () =>
+        signal.aborted || !this.#owner.isNeeded(key) ? undefined : await probe(server.target, options),
+      )
+      if (signal.aborted) return
+      server.problem = result?.problem
+      const isGood = server.problem === undefined
+      if (result !== undefined) this.#owner.onResult(key, result)
+      failures = isGood ? 0 : failures + 1
+      const retryMs = backoffMs({ minMs: RETRY_MS_MIN, maxMs: PAUSE_MS }, failures - 1)
+      await sleep(clock, isGood ? PAUSE_MS : retryMs, signal).catch(() => undefined) // aborted
+    }
+  }
+}

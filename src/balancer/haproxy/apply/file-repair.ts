@@ -1,0 +1,89 @@
+import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
+import type { HaproxyControl } from '../drivers/haproxy-control.ts'
+import { RuntimeSocketError } from '../config/errors.ts'
+
+/** The pause between checks of the file. Each check runs `haproxy -c`, which takes 30 ms. */
+const CHECK_SPACING_MS = 2_000
+
+/** Tells whether an error means that nobody listens on HAProxy's socket. */
+export function isNotRunning(failure: unknown): boolean {
+  if (!(failure instanceof RuntimeSocketError)) return false
+  const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code
+  return code === 'ECONNREFUSED' || code === 'ENOENT'
+}
+
+/**
+ * Replaces HAProxy's file if HAProxy is down and cannot start with it. A file that somebody else
+ * has edited is checked at once. Muster's own file is checked only if HAProxy's start takes too
+ * long.
+ */
+export class FileRepair {
+  readonly #control: HaproxyControl
+  readonly #clock: Clock
+  readonly #log: Log
+  #nextCheckMs = 0
+  #refusal: string | undefined
+
+  constructor(control: HaproxyControl, clock: Clock, log: Log) {
+    this.#control = control
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /** Call this when HAProxy runs again. */
+  reset(): void {
+    this.#nextCheckMs = 0
+    this.#refusal = undefined
+  }
+
+  /**
+   * @param isStartOverdue HAProxy has been down for longer than a start takes
+   * @param renderFile makes a new file for all known servers
+   * @returns an error message if HAProxy accepts no file; undefined if HAProxy may start
+   */
+  async repair(isStartOverdue: boolean, renderFile: () => string): Promise<string | undefined> {
+    const nowMs = this.#clock.nowMs()
+    const ownFile = this.#control.fileText
+    const fileOnDisk = await this.#control.readFile()
+    const isEdited = fileOnDisk !== undefined && fileOnDisk !== ownFile
+    if ((!isStartOverdue && !isEdited) || nowMs < this.#nextCheckMs) return this.#refusal
+    this.#nextCheckMs = nowMs + CHECK_SPACING_MS
+    // Skip an edited file with which HAProxy did not start, even if `haproxy -c` would accept it.
+    const candidates = isEdited && isStartOverdue ? [] : [() => fileOnDisk]
+    this.#refusal = await this.#useFirstAccepted([...candidates, () => ownFile, renderFile], fileOnDisk)
+    return this.#refusal
+  }
+
+  /**
+   * Writes the first file that HAProxy accepts. Rendering may fail, so each file is a function.
+   */
+  async #useFirstAccepted(
+    files: readonly (() => string | undefined)[],
+    fileOnDisk: string | undefined,
+  ) {
+    let lastRefusal = 'HAProxy has no usable file'
+    for (const file of files) {
+      try {
+        const text = file()
+        if (text === undefined) continue
+        const refusal = await this.#control.refusalOf(text)
+        if (refusal !== undefined) {
+          lastRefusal = refusal
+          continue
+        }
+        if (text === fileOnDisk) return undefined
+        if (fileOnDisk !== undefined && fileOnDisk !== this.#control.fileText)
+          await this.#control.saveEditedFile(fileOnDisk)
+        await this.#control.install(text)
+        this.#log.error(
+          { refused: lastRefusal },
+          'HAProxy does not run and could not start with its file; replaced the file',
+        )
+        return undefined
+      } catch (failure) {
+        lastRefusal = messageOf(failure)
+      }
+    }
+    return lastRefusal
+  }
+}

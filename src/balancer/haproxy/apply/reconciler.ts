@@ -1,0 +1,569 @@
+import { backoffMs, Listeners, messageOf, sleep } from '../../../base/tools/index.ts'
+import {
+  type Decided,
+  type MemberStates,
+  type ObservedServer,
+  toTemplateServer,
+  type WantedServer,
+} from '../../pool/index.ts'
+import {
+  ConfigRefusedError,
+  PlanStaleError,
+  type HaproxyProblem,
+  problemOf,
+  ReloadFailedError,
+  RuntimeSocketError,
+  UnknownReplyError,
+} from '../config/errors.ts'
+import type { HaproxyControl } from '../drivers/haproxy-control.ts'
+import type { Structure } from '../file/config-structure.ts'
+import { structuralDifferences } from '../file/structural-differences.ts'
+import {
+  type Change,
+  commandsOf,
+  healthDownCommands,
+  idOf,
+  isSameHaproxy,
+  linesOf,
+  type Observation,
+  planFor,
+  planWithoutReload,
+} from '../plan/change.ts'
+import type { CompiledConfig, Layout } from '../plan/layout.ts'
+import type { ReloadPlan } from '../plan/plan.ts'
+import { type Command, commandLine } from '../runtime/commands.ts'
+import type { FormerState } from './adoption.ts'
+import { AttachedFiles } from './attached-files.ts'
+import { ConnectionLimits, lateCheckCommands, type TrafficSample } from './connection-limits.ts'
+import { type DecisionDeps, Decisions } from './decisions.ts'
+import { Drift } from './drift.ts'
+import { type Author, type Cause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
+
+interface ReconcilerDeps extends DecisionDeps {
+  readonly control: HaproxyControl
+}
+
+/** An order to put another configuration in force. */
+export interface Order extends Author {
+  /** The `id` of the approved preview. Any other change is refused. */
+  readonly expected?: string | undefined
+  /** Reload even if nothing differs. */
+  readonly reload?: boolean | undefined
+}
+
+/** The changes that a configuration would make. */
+export interface Preview {
+  /** Identifies the change: 12 hexadecimal digits. */
+  readonly id: string
+  readonly method: 'nothing' | Receipt['method']
+  readonly reasons: readonly string[]
+  /** Commands for HAProxy's runtime socket, in order. */
+  readonly commands: readonly string[]
+  /** HAProxy's current file. */
+  readonly before: string
+  readonly after: string
+  /** HAProxy's error message if it would refuse the file. */
+  readonly refusal?: string | undefined
+  /** A mistake in the new file that HAProxy accepts. */
+  readonly warning?: string | undefined
+}
+
+interface Job {
+  readonly change: Change
+  readonly observed: Observation
+  readonly author: Author
+  readonly signal: AbortSignal
+}
+
+/** Returned if no pass is due until something happens. */
+const NEVER = Number.POSITIVE_INFINITY
+/** The pause after commands until a pass checks their effect. Doubles if that pass sends more. */
+const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
+const RELOAD_SPACING_MS = 1_000
+/** An unknown reply causes a reload, but only once in this time. */
+const UNKNOWN_REPLY_SPACING_MS = 60_000
+const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
+const OLD_FILE_AT_RESTART =
+  '. HAProxy serves what is wanted; after a restart it would serve the old file'
+const OWN_SERVERS_UNKNOWN: HaproxyProblem = {
+  code: 'BALANCER_BLIND',
+  message:
+    'it is unknown which servers in HAProxy are ours; nothing is changed until the ring has been joined',
+}
+const NO_PLACE_FOR_MEMBERS: HaproxyProblem = {
+  code: 'BALANCER_NO_PLACE',
+  message:
+    'the template has no place for members: a backend needs ' +
+    '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}',
+}
+
+/** Applies the decisions about servers to HAProxy. Each call of `run` is one pass. */
+export class Reconciler {
+  /** Requests a pass. Set by the balancer. */
+  wake: () => void = () => undefined
+  readonly decisions: Decisions
+  readonly limits = new ConnectionLimits()
+  readonly drift: Drift
+  readonly files: AttachedFiles
+  readonly receiptListeners: Listeners<Receipt>
+  /** The configuration in force, with the place of every server. */
+  layout: Layout
+  problem: HaproxyProblem | undefined
+  reloadCount = 0
+  commandCount = 0
+  readonly #deps: ReconcilerDeps
+  readonly #receipts: ReceiptLog
+  #lastObserved: Observation | undefined
+  /** HAProxy has all that was decided. If nothing changes, the next pass only observes. */
+  #isAllApplied = false
+  /** The last completed change, to tell whether somebody else has changed HAProxy since. */
+  #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
+  /** The configuration that HAProxy refused, and when to try it again. */
+  #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
+  #followUps = 0
+  #lastReloadMs = Number.NEGATIVE_INFINITY
+  #nextReloadForUnknownReplyMs = Number.NEGATIVE_INFINITY
+
+  constructor(layout: Layout, deps: ReconcilerDeps) {
+    this.#deps = deps
+    this.layout = layout
+    this.drift = new Drift(deps.log)
+    this.files = new AttachedFiles(deps.control, deps.clock)
+    this.receiptListeners = new Listeners('receipts', deps.log)
+    this.#receipts = new ReceiptLog(deps.clock, receipt => this.receiptListeners.notify(receipt))
+    this.decisions = new Decisions(layout, deps, () => this.wake())
+  }
+
+  setServers(
+    servers: readonly WantedServer[],
+    members: MemberStates | undefined,
+    causes: readonly Cause[] = [],
+  ): void {
+    this.#receipts.addCauses(causes)
+    this.decisions.setServers(servers, members)
+  }
+
+  /** Takes the traffic of the last second. @returns true if a pass should follow at once */
+  sample(sample: TrafficSample): boolean {
+    const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
+    this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
+    this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined) // the same
+    return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
+  }
+
+  /** Takes over a former agent's state. Decides at once, because `renderFile` needs decisions. */
+  takeOver(former: FormerState): void {
+    this.decisions.takeOver(former)
+    const { servers } = this.decisions.decideWithoutObserving()
+    this.#receipts.setInitialServers(this.layout.inOwnPools(servers))
+  }
+
+  /** Returns HAProxy's file for the last decisions. @throws TemplateError */
+  renderFile(): string {
+    return this.layout.renderFile(this.decisions.table.all()).text
+  }
+
+  /** A server as HAProxy had it in the last pass. @param key such as `web/slot1` */
+  observedServer(key: string): ObservedServer | undefined {
+    return this.#lastObserved?.servers.get(key)
+  }
+
+  reloadWaitMs(): number {
+    const spacingMs = this.layout.config.reloadSpacingMs ?? RELOAD_SPACING_MS
+    return Math.max(0, this.#lastReloadMs + spacingMs - this.#deps.clock.nowMs())
+  }
+
+  /**
+   * Runs one pass: observe, decide, plan, apply.
+   * @returns when the next pass is due even if nothing happens, ms of the clock. May be infinite
+   * @throws if the pass fails. Sent commands stay in force. The next pass does the rest
+   */
+  async run(signal: AbortSignal): Promise<number> {
+    const observed = await this.#observe()
+    const previous = this.#lastObserved
+    this.#lastObserved = observed
+    await this.#sendLimits(observed)
+    if (this.#isAllApplied && !this.decisions.isDue && isSameHaproxy(previous, observed)) return NEVER
+    const decided = this.#decide(observed)
+    if (decided === undefined) return NEVER // until this node joins; its join starts the next pass
+    const planned = planFor(observed, decided, this.layout)
+    const countBefore = this.commandCount
+    const postponedUntilMs = await this.#apply(planned, observed, previous, signal)
+    const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
+    const hasSent = this.commandCount > countBefore
+    this.#isAllApplied = !hasSent && nextPassMs === NEVER && this.problem === undefined
+    const followUpAtMs = hasSent
+      ? this.#deps.clock.nowMs() + backoffMs(FOLLOW_UP, this.#followUps)
+      : NEVER
+    this.#followUps = hasSent ? this.#followUps + 1 : 0
+    return Math.min(nextPassMs, followUpAtMs)
+  }
+
+  /** Limits change each second, so they get no receipts. */
+  async #sendLimits({ workerPid, loaded }: Observation): Promise<void> {
+    const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
+    await this.#deps.control.send(commands).catch((failure: unknown) => {
+      this.limits.forgetSent()
+      throw failure
+    })
+  }
+
+  /** @param rereadsFiles whether to read maps, ACLs and certificates from the disk again */
+  async #observe(rereadsFiles = false): Promise<Observation> {
+    const { control } = this.#deps
+    const [{ workerPid, servers }, file] = await Promise.all([
+      control.observe(this.decisions.needsStatistics),
+      control.readFile(),
+    ])
+    await control.limitOldWorkers(this.layout.config.old_workers.max)
+    const { loaded, takesPayload } = control
+    const attached = await this.files.observe(loaded, rereadsFiles)
+    return { workerPid, servers, loaded, takesPayload, ...attached, file }
+  }
+
+  /** @returns undefined while no server may be changed */
+  #decide(observed: Observation): Decided | undefined {
+    this.#isAllApplied = false
+    const decided = this.decisions.decide(observed)
+    if (decided === undefined) {
+      this.problem = OWN_SERVERS_UNKNOWN
+      return undefined
+    }
+    if (this.problem === OWN_SERVERS_UNKNOWN) this.problem = undefined
+    this.#receipts.markDecided()
+    return decided
+  }
+
+  /**
+   * Applies a plan. With `balancer.drift: adopt`, changes by somebody else are not undone.
+   * @returns when the postponed parts of the plan are due, ms of the clock. May be infinite
+   */
+  async #apply(
+    planned: Change,
+    observed: Observation,
+    previous: Observation | undefined,
+    signal: AbortSignal,
+  ): Promise<number> {
+    const { clock } = this.#deps
+    const hasNewWorker = previous !== undefined && previous.workerPid !== observed.workerPid
+    const { author, isAltered } = this.#originOf(planned, hasNewWorker)
+    const foreign = { inHaproxy: isAltered, inFile: this.#isEdited(observed) }
+    try {
+      // A new worker takes every server for UP until its own checks fail.
+      if (hasNewWorker) await this.#send(healthDownCommands(previous, observed))
+      const reviewed = this.drift.review(planned, foreign, this.layout, clock.nowMs())
+      const { change, keepsFile, recheckAtMs } = reviewed
+      const job = { change, observed, author, signal }
+      if (keepsFile) {
+        await this.#applyWithoutReload(job)
+        return recheckAtMs
+      }
+      await this.#restoreFile(observed)
+      const reloadAtMs = change.plan.kind === 'reload' ? this.#nextReloadMs(change) : 0
+      if (reloadAtMs > clock.nowMs()) {
+        await this.#applyWithoutReload(job)
+        this.#receipts.postpone(author.causes)
+        return Math.min(reloadAtMs, recheckAtMs)
+      }
+      if (change.plan.kind === 'reload') await this.#tryReload(job)
+      else await this.#applyFully(job)
+      await this.#saveServers(change)
+      const readyServers = change.servers.filter(({ decision }) => decision.targetState === 'ready')
+      const areAllInHaproxy = readyServers.every(server => server.observed !== undefined)
+      if (this.layout.hasNoPlaceForMembers && !areAllInHaproxy) this.problem ??= NO_PLACE_FOR_MEMBERS
+      return recheckAtMs
+    } catch (failure) {
+      this.#lastCompleted = undefined // HAProxy may have a part of the new change
+      if (!(failure instanceof UnknownReplyError) || clock.nowMs() < this.#nextReloadForUnknownReplyMs)
+        throw failure
+      this.#nextReloadForUnknownReplyMs = clock.nowMs() + UNKNOWN_REPLY_SPACING_MS
+      const reloadReasons = [messageOf(failure)]
+      const change = planFor(observed, planned, this.layout, reloadReasons)
+      await this.#tryReload({ change, observed, author, signal })
+      return NEVER
+    }
+  }
+
+  /**
+   * Finds the causes of a change. If nothing new is wanted, somebody else has caused it.
+   * @returns `isAltered`: somebody else has changed HAProxy's servers or configuration
+   */
+  #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
+    const last = this.#lastCompleted
+    const isSame = last?.text === text && changesBetween(last.servers, servers).length === 0
+    const isNothingNew = isSame && removed.length === 0
+    // A new worker does not know earlier commands, so its servers differ even if nobody changed
+    // them. But if a reload is needed, somebody else has loaded another configuration.
+    const isAltered = isNothingNew && (!hasNewWorker || plan.kind === 'reload')
+    const what = isAltered
+      ? 'found changed by somebody else'
+      : 'HAProxy was started or reloaded by somebody else'
+    const causes = isNothingNew ? [{ what }] : this.#receipts.causesOfDecision
+    return { author: { actor: 'muster', causes }, isAltered }
+  }
+
+  /** Returns when HAProxy may be reloaded. A refused configuration has to wait longer. */
+  #nextReloadMs({ wanted }: Change): number {
+    const allowedMs = this.#deps.clock.nowMs() + this.reloadWaitMs()
+    const refused = this.#refused
+    const isRefused = refused && structuralDifferences(refused.config, wanted.config).length === 0
+    return isRefused ? Math.max(allowedMs, refused.retryAtMs) : allowedMs
+  }
+
+  /** Applies the part of a change that needs neither a reload nor a new file. */
+  async #applyWithoutReload({ change, observed, author }: Job): Promise<void> {
+    const plan = change.plan.kind === 'reload' ? planWithoutReload(change, observed) : change.plan
+    await this.#send(commandsOf(plan))
+    if (plan.kind === 'nothing') this.#receipts.forgetCausesOfDecision()
+    else this.#receipts.issue(author, { method: 'runtime', commands: linesOf(plan) }, change)
+  }
+
+  /**
+   * Applies the whole change, with a reload if it needs one.
+   * @returns undefined if nothing has changed. @throws if the change could not be completed
+   */
+  async #applyFully(job: Job): Promise<Receipt | undefined> {
+    const { change, observed, author } = job
+    const { plan, wanted } = change
+    if (plan.kind === 'reload') return this.#reload(job, plan)
+    const startedAtMs = this.#deps.clock.nowMs()
+    const isFileChanged = this.#changesFile(change, observed)
+    await this.#send(commandsOf(plan)) // at once, because some servers may be about to stop
+    const problem = await this.#writeFile(change.file)
+    this.#deps.control.setLoaded(wanted.config)
+    this.files.setLoaded(observed.wantedAttachments)
+    this.#markCompleted(change)
+    this.#receipts.clearPostponed()
+    this.problem = problem ?? this.#problemOfSavingLoadedConfig()
+    if (plan.kind === 'runtime') {
+      const work = { method: 'runtime', commands: linesOf(plan) } as const
+      return this.#receipts.issue(author, work, change, startedAtMs)
+    }
+    if (isFileChanged && problem === undefined)
+      return this.#receipts.issue(author, { method: 'file' }, change, startedAtMs)
+    this.#receipts.forgetCausesOfDecision()
+    return undefined
+  }
+
+  async #reload({ change, observed, author, signal }: Job, plan: ReloadPlan): Promise<Receipt> {
+    const { control, clock, log } = this.#deps
+    const startedAtMs = clock.nowMs()
+    this.#lastReloadMs = startedAtMs
+    await this.#send(plan.out)
+    const workerPid = await control.reload(change.file, signal)
+    this.reloadCount++
+    this.decisions.retries.clear()
+    this.#refused = undefined
+    this.#lastObserved = { ...observed, workerPid } // so that the next pass expects this worker
+    await this.files.readLoaded(change.wanted.config)
+    const tookMs = Math.round(clock.nowMs() - startedAtMs)
+    log.info({ reasons: plan.reasons, tookMs }, 'haproxy reloaded')
+    await this.#send(plan.after)
+    control.setLoaded(change.wanted.config)
+    this.#markCompleted(change)
+    this.problem = this.#problemOfSavingLoadedConfig()
+    const work = { method: 'reload', reasons: plan.reasons, commands: linesOf(plan) } as const
+    return this.#receipts.issue(author, work, change, startedAtMs)
+  }
+
+  /** Applies a change that needs a reload. If that fails, a later pass tries again. */
+  async #tryReload(job: Job): Promise<void> {
+    const { clock, log } = this.#deps
+    const { plan, wanted } = job.change
+    try {
+      await this.#applyFully(job)
+    } catch (failure) {
+      if (failure instanceof RuntimeSocketError || job.signal.aborted) throw failure
+      this.#refused = { config: wanted.config, retryAtMs: clock.nowMs() + retryMsAfter(failure) }
+      const problem = problemOf(failure)
+      const reasons = plan.kind === 'reload' ? plan.reasons : []
+      if (problem.message !== this.problem?.message)
+        log.error(
+          { error: problem.message, reasons },
+          'the new configuration is not in force; the old one still serves',
+        )
+      this.problem = problem
+    }
+    this.wake() // to observe the new worker, or to change servers in the old configuration
+  }
+
+  #markCompleted({ text, servers }: Change): void {
+    this.#lastCompleted = { text, servers }
+    this.decisions.forgetRemoved()
+  }
+
+  /** @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands */
+  async #send(commands: readonly Command[]): Promise<void> {
+    await this.#deps.control.send(commands)
+    this.commandCount += commands.length
+  }
+
+  // --- HAProxy's file
+
+  #isEdited({ file }: Observation): boolean {
+    return file !== undefined && file !== this.#deps.control.fileText
+  }
+
+  /** Ignores the `disabled` of servers that are down: `file` has it, `text` does not. */
+  #changesFile({ text, file }: Change, observed: Observation): boolean {
+    if (observed.file === file) return false
+    const isGoneOrEdited = observed.file === undefined || this.#isEdited(observed)
+    return isGoneOrEdited || text !== this.#lastCompleted?.text
+  }
+
+  /** If somebody else has edited the file, saves a copy of it and restores Muster's text. */
+  async #restoreFile(observed: Observation): Promise<void> {
+    const { control, log } = this.#deps
+    if (!this.#isEdited(observed)) return
+    const reason = await control.saveEditedFile(observed.file ?? '')
+    if (reason !== undefined)
+      log.warn({ reason }, "somebody else's version of HAProxy's file could not be saved")
+    await this.#writeFile(control.fileText ?? '')
+  }
+
+  /** Writes the file for HAProxy's next start. If that fails, the next pass tries again. */
+  async #writeFile(text: string): Promise<HaproxyProblem | undefined> {
+    const { control, log } = this.#deps
+    const problem = await problemOfWrite(control.write(text), "HAProxy's file", OLD_FILE_AT_RESTART)
+    if (problem !== undefined && problem.message !== this.problem?.message)
+      log.error({ error: problem.message }, "HAProxy's file cannot be written")
+    return problem
+  }
+
+  #problemOfSavingLoadedConfig(): HaproxyProblem | undefined {
+    const failure = this.#deps.control.loadedFileError
+    if (failure === undefined) return undefined
+    return notWritten('the record of what HAProxy has loaded', failure)
+  }
+
+  /** With a user's template, saves the members' servers for the agent's next start. */
+  async #saveServers({ servers }: Change): Promise<void> {
+    if (!this.layout.hasUserTemplate) return
+    const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')
+    const write = this.#deps.control.saveServers(entered.map(toTemplateServer))
+    const problem = await problemOfWrite(write, 'the servers for the next agent')
+    this.problem ??= problem
+  }
+
+  /** Like `AttachedFiles.setTexts`, with a receipt. @returns false if the change needs a reload */
+  async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
+    const commands = (await this.files.setTexts(texts))?.map(commandLine)
+    this.commandCount += commands?.length ?? 0
+    if (commands?.length) this.#receipts.issue(author, { method: 'runtime', commands })
+    return commands !== undefined
+  }
+
+  // --- another configuration
+
+  /**
+   * Shows what a configuration would change, and whether HAProxy refuses it. Changes nothing.
+   * @param isDown HAProxy does not run. The change would only write the file for its next start
+   * @throws RuntimeSocketError, TemplateError
+   */
+  async preview(config: CompiledConfig, isDown: boolean): Promise<Preview> {
+    const { layout, change, observed } = await this.#planConfig(config, isDown)
+    const { plan, file } = change
+    const isFileOnly = plan.kind === 'nothing' && (isDown || this.#changesFile(change, observed))
+    const method = isFileOnly ? 'file' : plan.kind
+    const before = observed.file ?? ''
+    const refusal = await this.#deps.control.refusalOf(file)
+    const reloadReasons = plan.kind === 'reload' ? plan.reasons : []
+    return {
+      id: idOf(change),
+      method,
+      commands: linesOf(plan),
+      before,
+      after: method === 'nothing' ? before : file,
+      reasons: isDown ? [NOT_RUNNING] : reloadReasons,
+      refusal,
+      warning: layout.hasNoPlaceForMembers ? NO_PLACE_FOR_MEMBERS.message : undefined,
+    }
+  }
+
+  /**
+   * Puts another configuration in force. If it is refused, the old one stays in force.
+   * @param isDown HAProxy does not run. The supervisor will start it with the new file
+   * @returns undefined if there was nothing to change
+   * @throws PlanStaleError, ConfigRefusedError, ReloadFailedError, BindError, TemplateError,
+   * RuntimeSocketError
+   */
+  async change(
+    config: CompiledConfig,
+    order: Order,
+    isDown: boolean,
+    signal: AbortSignal,
+  ): Promise<Receipt | undefined> {
+    const { control, clock } = this.#deps
+    const reloadReasons = order.reload === true ? ['asked for'] : []
+    const { layout, observed, change } = await this.#planConfig(config, isDown, reloadReasons)
+    if (order.expected !== undefined && order.expected !== idOf(change))
+      throw new PlanStaleError(order.expected)
+    if (change.plan.kind === 'reload') {
+      await control.check(change.file) // before any server is taken out of traffic
+      await sleep(clock, this.reloadWaitMs(), signal)
+    }
+    const oldLayout = this.layout
+    this.#setLayout(layout)
+    try {
+      await this.#restoreFile(observed)
+      if (isDown) await control.install(change.file)
+      const receipt = isDown
+        ? this.#receipts.issue(order, { method: 'file', reasons: [NOT_RUNNING] }, change)
+        : await this.#applyFully({ change, observed, author: order, signal })
+      this.drift.forget()
+      return receipt
+    } catch (failure) {
+      this.#setLayout(oldLayout)
+      this.wake() // the next pass undoes the commands that were sent
+      throw failure
+    }
+  }
+
+  async #planConfig(config: CompiledConfig, isDown: boolean, reloadReasons: readonly string[] = []) {
+    const observed = isDown
+      ? { ...NO_HAPROXY, file: await this.#deps.control.readFile() }
+      : await this.#observe(true)
+    const decided = isDown
+      ? { servers: this.decisions.table.snapshot(), removed: [] }
+      : this.#decide(observed)
+    if (decided === undefined) throw new RuntimeSocketError(OWN_SERVERS_UNKNOWN.message)
+    const layout = this.layout.withConfig(config)
+    layout.assignSlots(decided.servers)
+    return { layout, observed, change: planFor(observed, decided, layout, reloadReasons) }
+  }
+
+  #setLayout(layout: Layout): void {
+    this.layout = layout
+    this.#refused = undefined
+    this.#lastCompleted = undefined
+    this.decisions.setLayout(layout)
+  }
+}
+
+const NO_HAPROXY: Omit<Observation, 'file'> = {
+  workerPid: undefined,
+  servers: new Map(),
+  loaded: [],
+  wantedAttachments: new Map(),
+}
+
+function problemOfWrite(write: Promise<void>, file: string, consequence = '') {
+  return write.then(
+    () => undefined,
+    (failure: unknown) => notWritten(file, messageOf(failure) + consequence),
+  )
+}
+
+function notWritten(file: string, reason: string): HaproxyProblem {
+  return { code: 'BALANCER_UNWRITTEN', message: `${file} cannot be written: ${reason}` }
+}
+
+/**
+ * Returns the time until the next attempt, ms. HAProxy may accept a refused configuration later,
+ * for example when a port is free again. Failed reloads are repeated least often, because each
+ * one makes HAProxy refuse connections for 2 s.
+ */
+function retryMsAfter(failure: unknown): number {
+  if (failure instanceof ReloadFailedError) return 60_000
+  return failure instanceof ConfigRefusedError ? 30_000 : 2_000
+}

@@ -1,0 +1,32 @@
+/** Interprets the backends and addresses in HAProxy's file. Pure. */
+import { type Address, formatAddress } from '../../base/tools/index.ts'
+import { DASHBOARD_BACKEND, STREAMS_TABLE, VISITORS_TABLE } from './config/config.ts'
+import type { HaproxyControl } from './drivers/haproxy-control.ts'
+import { bindAddresses } from './file/config-structure.ts'
+import { isStatisticsPage } from './file/retries.ts'
+import { NO_SITE_POOL, poolOf } from '../pool/index.ts'
+import type { Layout } from './plan/layout.ts'
+
+type Loaded = HaproxyControl['loaded']
+
+/**
+ * Returns the name under which the requests of a backend count: its pool, or else its own name.
+ * @returns undefined for the dashboard, for Muster's tables, for names without a site, and for a statistics page, which answers a browser's `/favicon.ico` with 503
+ */
+export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
+  const name = poolOf(backend)
+  if ([NO_SITE_POOL, VISITORS_TABLE, STREAMS_TABLE].includes(name)) return undefined
+  if (layout.hasPool(name)) return name
+  const pool = layout.staticServers()?.poolOf(backend)
+  if (pool !== undefined) return pool
+  return backend === DASHBOARD_BACKEND || isStatisticsPage(loaded, backend) ? undefined : name
+}
+
+/** Returns a function that tells whether HAProxy itself listens at an address. */
+export function frontendTest(loaded: Loaded, nodeIp: string): (address: Address) => boolean {
+  const binds = new Set(bindAddresses(loaded).map(bind => bind.replace(/^ipv[46]@/, '')))
+  const isHere = (ip: string) => ip === nodeIp || /^127\.|^::1$/.test(ip)
+  return ({ ip, port }) =>
+    binds.has(formatAddress({ ip, port })) ||
+    (isHere(ip) && ['', '*', '0.0.0.0', '::', '[::]'].some(any => binds.has(`${any}:${port}`)))
+}

@@ -1,0 +1,380 @@
+import { type Address, type Clock, type Log, sleep } from '../../base/tools/index.ts'
+import { type AccessRecord, accessRecordOf } from './access-record.ts'
+import { PassLoop } from './apply/pass-loop.ts'
+import { frontendTest, poolOfBackend } from './backends.ts'
+import { assertRunDir, type BalancerConfig } from './config/config.ts'
+import type { AttachedFiles } from './apply/attached-files.ts'
+import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
+import type { HaproxyControl } from './drivers/haproxy-control.ts'
+import { type HaproxyProblem, problemOf, RuntimeSocketError } from './config/errors.ts'
+import { BASIC_LOG_FORMAT } from './file/access-log.ts'
+import { hasSharedTables } from './file/peers.ts'
+import { logsToStdout, missingSettings } from './file/retries.ts'
+import {
+  type DetectionChange,
+  type MemberStates,
+  type Outlier,
+  type PoolLists,
+  serverKey,
+  type WantedServer,
+} from '../pool/index.ts'
+import { isNotRunning } from './apply/file-repair.ts'
+import type { TrafficSample } from './apply/connection-limits.ts'
+import type { CheckChange } from './apply/decisions.ts'
+import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
+import type { Author, Cause, Receipt } from './apply/receipts.ts'
+import type { BackendTotals } from './drivers/running-totals.ts'
+import type { HaproxyProcess } from './drivers/supervised-process.ts'
+import { loadTemplate } from './load-template.ts'
+import type { CompiledConfig } from './plan/layout.ts'
+import { ServerFilter } from './server-filter.ts'
+import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
+
+interface ServerListOptions {
+  /** When this node first joined the cluster, ms of the clock. */
+  readonly joinedAtMs?: number | undefined
+  /** All known members by name. Their state says why a server is no longer announced. */
+  readonly members?: MemberStates
+  /** The pools that take servers from lists. */
+  readonly lists?: ReadonlyMap<string, PoolLists>
+  /** Maps a pool to the requests that a replica of its service works on at once. */
+  readonly concurrencies?: ReadonlyMap<string, number>
+  /** Why the list may have changed, for the receipt. */
+  readonly causes?: readonly Cause[]
+}
+
+export interface BalancerDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly haproxyProcess: HaproxyProcess
+  /** A test can replace the part that talks to HAProxy. */
+  readonly makeControl?: (...parts: ConstructorParameters<typeof HaproxyControl>) => HaproxyControl
+}
+
+interface BalancerParts extends BalancerDeps {
+  readonly control: HaproxyControl
+  readonly reconciler: Reconciler
+  /** The sockets where requests wait while a pool has no server. */
+  readonly requestQueue: RequestQueue
+  /** Why HAProxy was not started with the newest configuration. */
+  readonly startProblem: HaproxyProblem | undefined
+  readonly version: string
+  readonly wasHaproxyRunning: boolean
+}
+
+/**
+ * A running HAProxy, as other modules see it. They set its servers and its configuration, and read its
+ * status. `PassLoop` then makes HAProxy equal to what they have set.
+ */
+export class Balancer implements AsyncDisposable {
+  readonly #parts: BalancerParts
+  readonly #passes: PassLoop
+  readonly #filter: ServerFilter
+  readonly #stopProcessReports: (() => void) | undefined
+  #startProblem: HaproxyProblem | undefined
+
+  constructor(parts: BalancerParts) {
+    this.#parts = parts
+    this.#passes = new PassLoop(parts)
+    this.#filter = new ServerFilter(parts.log)
+    parts.reconciler.wake = () => this.wake()
+    this.#startProblem = parts.startProblem
+    this.#stopProcessReports = parts.haproxyProcess.onChange?.(() => this.wake())
+  }
+
+  /** Sets the wanted servers for the next pass. Invalid ones are refused. */
+  setServers(servers: readonly WantedServer[], options: ServerListOptions = {}): void {
+    const { reconciler } = this.#parts
+    if (options.joinedAtMs !== undefined) reconciler.decisions.joinedAtMs ??= options.joinedAtMs
+    reconciler.decisions.table.lists = options.lists ?? new Map()
+    reconciler.limits.concurrencies = options.concurrencies ?? new Map()
+    const valid = this.#filter.valid(servers)
+    this.#parts.requestQueue.setStoppedPools(stoppedPoolsOf(valid))
+    reconciler.setServers(valid, options.members, options.causes)
+    this.wake()
+  }
+
+  /** Judges the servers by their traffic, and adapts their connection limits. Call it with each sample. */
+  addSample(sample: TrafficSample): void {
+    if (this.#parts.reconciler.sample(sample)) this.wake()
+  }
+
+  hasOutliers(): boolean {
+    return this.#parts.reconciler.decisions.detections.some(({ detector }) => detector === 'outlier')
+  }
+
+  /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
+  outlierStatus(
+    pool: string,
+    endpoint: string,
+  ): { verdict: Outlier | undefined; isAnswering: boolean } {
+    const { reconciler, clock } = this.#parts
+    const outliers = reconciler.decisions.table.outlierDetection.outliersOf(pool)
+    const key = serverKey(pool, endpoint)
+    return {
+      verdict: outliers?.verdictOf(key),
+      isAnswering: outliers?.isAnswering(key, clock.nowMs()) === true,
+    }
+  }
+
+  /**
+   * Reports each change that Muster makes to HAProxy.
+   * @returns a function that stops the reports
+   */
+  onReceipt(listener: (receipt: Receipt) => void): () => void {
+    return this.#parts.reconciler.receiptListeners.add(listener)
+  }
+
+  /** Reports when checks begin to fail or to pass. */
+  onCheck(listener: (change: CheckChange) => void): () => void {
+    return this.#parts.reconciler.decisions.checkListeners.add(listener)
+  }
+
+  /** Reports the pool of each request that begins to wait for a server. Large uploads wait elsewhere. */
+  onWait(listener: (pool: string) => void): () => void {
+    return this.#parts.requestQueue.waitListeners.add(listener)
+  }
+
+  /** Lets requests wait longer than `hold.time`, because a server of these pools is starting. Call it each second. */
+  setStartingPools(pools: readonly string[]): void {
+    const { requestQueue, control } = this.#parts
+    requestQueue.setStartingPools(new Set(pools))
+    control.markPools('starting', pools).catch(() => undefined) // the next call tries again
+  }
+
+  /** Reports when outlier detection finds a fault, and when the fault is over. */
+  onDetection(listener: (change: DetectionChange) => void): () => void {
+    return this.#parts.reconciler.decisions.detectionListeners.add(listener)
+  }
+
+  /**
+   * Shows what this configuration would change, how, and whether HAProxy would refuse it. Reads
+   * the template again, and the files that it names. Changes nothing.
+   * @param config default: the one in force
+   * @throws BalancerConfigError, TemplateError, RuntimeSocketError
+   */
+  async plan(config?: BalancerConfig): Promise<Preview> {
+    const compiled = await this.#compile(config)
+    return this.#passes.betweenPasses(() =>
+      this.#parts.reconciler.preview(compiled, this.#passes.isHaproxyDown).catch(throwClearly),
+    )
+  }
+
+  /**
+   * Puts a configuration in force. Reads the template again, and the files that it names.
+   * If the configuration is refused, nothing changes.
+   * @param config default: the one in force. `haproxy`, `configPath` and `runDir` change only
+   * when the agent restarts
+   * @returns undefined if there was nothing to change
+   * @throws BalancerConfigError, TemplateError, ConfigRefusedError, BindError,
+   * ReloadFailedError, PlanStaleError, RuntimeSocketError
+   */
+  async apply(config: BalancerConfig | undefined, order: Order): Promise<Receipt | undefined> {
+    const compiled = await this.#compile(config)
+    const { clock, reconciler } = this.#parts
+    // Wait before this job begins, because it blocks all other updates of HAProxy.
+    await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
+    const receipt = await this.#passes.betweenPasses(() => this.#changeConfig(compiled, order))
+    this.#startProblem = undefined
+    this.wake()
+    return receipt
+  }
+
+  /**
+   * Reloads HAProxy with the configuration in force. Does not read the template again.
+   * @throws ConfigRefusedError, BindError, ReloadFailedError, RuntimeSocketError
+   */
+  async reload(author: Author): Promise<void> {
+    const { clock, reconciler } = this.#parts
+    await sleep(clock, reconciler.reloadWaitMs(), this.#passes.signal)
+    await this.#passes.betweenPasses(() =>
+      this.#changeConfig(reconciler.layout, { ...author, reload: true }),
+    )
+    this.wake()
+  }
+
+  /**
+   * Changes the configuration. Meanwhile, requests for old and new pools can wait in the request queue.
+   */
+  async #changeConfig(compiled: CompiledConfig, order: Order): Promise<Receipt | undefined> {
+    const { requestQueue, reconciler } = this.#parts
+    const newPools = queuedPools(compiled.config)
+    const newPaths = new Set(newPools.map(({ path }) => path))
+    const removedPools = queuedPools(reconciler.layout.config).filter(({ path }) => !newPaths.has(path))
+    await requestQueue.setPools([...removedPools, ...newPools])
+    try {
+      return await reconciler
+        .change(compiled, order, this.#passes.isHaproxyDown, this.#passes.signal)
+        .catch(throwClearly)
+    } finally {
+      await requestQueue.setPools(queuedPools(reconciler.layout.config))
+    }
+  }
+
+  async #compile(newConfig: BalancerConfig | undefined): Promise<CompiledConfig> {
+    const current = this.#parts.reconciler.layout.config
+    const { configPath, runDir, workerUser, hasIpv6 } = current
+    const config =
+      newConfig === undefined ? current : { ...newConfig, configPath, runDir, workerUser, hasIpv6 }
+    assertRunDir(config)
+    return { config, render: await loadTemplate(config) }
+  }
+
+  /**
+   * Gives HAProxy new content for certificates or maps, by their paths. Works even if the disk is full, or
+   * if HAProxy would refuse a reload because of another file.
+   * @returns false if the change needs a reload. Then nothing has changed
+   * @throws RuntimeSocketError, UnknownReplyError
+   */
+  setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
+    return this.#passes.betweenPasses(() => this.#parts.reconciler.setFiles(texts, author))
+  }
+
+  /** Lets a server that failed too often take traffic again. @param endpoint `ip:port` */
+  endEjection(pool: string, endpoint: string): void {
+    const { clock, reconciler } = this.#parts
+    const { table } = reconciler.decisions
+    const key = table.get(pool, endpoint)?.key
+    if (key === undefined || table.outlierDetection.ejectedUntilMs(key, clock.nowMs()) === undefined)
+      return
+    table.outlierDetection.forget(key)
+    this.wake()
+  }
+
+  /** Lets a failed member's server take traffic again, from the next `setServers` on. @param endpoint `ip:port` */
+  readmit(pool: string, endpoint: string): void {
+    this.#parts.reconciler.decisions.table.readmit(pool, endpoint)
+  }
+
+  /** Asks for a pass. */
+  wake(): void {
+    this.#passes.wake()
+  }
+
+  /** Resolves when no pass is running or requested, even if the last one has failed. */
+  whenIdle(): Promise<void> {
+    return this.#passes.whenIdle()
+  }
+
+  /** Adds the member's name after each slot in a line of HAProxy's log: `web/slot1 (web-1)`. */
+  addMemberNames(line: string): string {
+    return line.replaceAll(/[\w.-]{1,55}\/slot\d{1,5}\b/g, server => {
+      const member = this.#parts.reconciler.layout.memberInSlot(server)
+      return member === undefined ? server : `${server} (${member})`
+    })
+  }
+
+  /** Tells whether HAProxy writes an access log that `readAccessLine` can read. */
+  writesAccessLog(): boolean {
+    const { loaded } = this.#parts.control
+    const hasFormat = loaded.some(({ lines }) => lines.some(line => line.includes(BASIC_LOG_FORMAT)))
+    return hasFormat && logsToStdout(loaded)
+  }
+
+  /** Tells whether HAProxy has stick tables that `linkTables` can share with other balancers. */
+  hasSharedTables(): boolean {
+    return hasSharedTables(this.#parts.control.loaded)
+  }
+
+  /** Reads a line of the access log. @returns undefined for other lines */
+  readAccessLine(line: string): AccessRecord | undefined {
+    return accessRecordOf(line, this.#parts.reconciler)
+  }
+
+  /** Returns the certificates that HAProxy has loaded. Undefined just after the start. */
+  certificates(): AttachedFiles['certificates'] {
+    return this.#parts.reconciler.files.certificates
+  }
+
+  /** Returns the name under which the requests of a backend count. Undefined: they do not count. */
+  poolOfBackend(backend: string): string | undefined {
+    const { control, reconciler } = this.#parts
+    return poolOfBackend(backend, reconciler.layout, control.loaded)
+  }
+
+  /** Returns the endpoints of members for a `backend/server` to which the template has given another port, or none. */
+  endpointsOf(server: string): readonly string[] | undefined {
+    return this.#parts.reconciler.decisions.endpointsOf(server)
+  }
+
+  /** Returns a function that tells whether HAProxy itself listens at an address. */
+  frontendTest(): (address: Address) => boolean {
+    const { control, reconciler } = this.#parts
+    return frontendTest(control.loaded, reconciler.layout.config.node.ip)
+  }
+
+  /** Reads the counters of all backends. A reload does not reset them. @throws RuntimeSocketError */
+  counters(): Promise<BackendTotals[]> {
+    const { totals, oldWorkers } = this.#parts.control
+    return totals.read(oldWorkers.map(({ pid }) => pid))
+  }
+
+  /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */
+  countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
+    const { requestQueue, reconciler } = this.#parts
+    const counts = (pool: string) => ({
+      now: requestQueue.countWaiting(pool),
+      ever: requestQueue.countWaited(pool),
+    })
+    return new Map(Object.keys(reconciler.layout.config.pools).map(pool => [pool, counts(pool)]))
+  }
+
+  status(): BalancerStatus {
+    const { control, reconciler, haproxyProcess, version } = this.#parts
+    const { lastFailure } = this.#passes
+    const passProblem = lastFailure === undefined ? undefined : problemOf(lastFailure)
+    const isUnreachable = lastFailure instanceof RuntimeSocketError
+    return {
+      haproxy: {
+        version,
+        workerPid: control.workerPid,
+        state: isUnreachable ? 'unreachable' : haproxyProcess.status().state,
+        adopted: this.#parts.wasHaproxyRunning,
+        oldWorkers: control.oldWorkers,
+      },
+      pools: poolStatuses(this.#parts),
+      reloads: reconciler.reloadCount,
+      runtimeCommands: reconciler.commandCount,
+      refused: this.#filter.refusedCount,
+      problem: reconciler.problem ?? this.#startProblem ?? passProblem,
+      missingSettings: missingSettings(control.loaded, reconciler.layout.config, server =>
+        hasMember(server, this.#parts),
+      ),
+      lacksAccessLog: reconciler.layout.hasUserTemplate && !logsToStdout(control.loaded),
+      drifts: reconciler.drift.reports,
+      detections: reconciler.decisions.detections,
+    }
+  }
+
+  async stop(options: { readonly keepHaproxy: boolean }): Promise<void> {
+    const stopping = this.#passes.stop()
+    this.#stopProcessReports?.()
+    this.#parts.reconciler.decisions.stop()
+    await stopping
+    if (!options.keepHaproxy) {
+      await this.#parts.haproxyProcess.stop()
+      await this.#parts.control.removeSockets()
+    }
+    await this.#parts.requestQueue.stop()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop({ keepHaproxy: true })
+  }
+}
+
+/** Finds the pools whose servers an operator has all drained. */
+function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
+  const pools = new Set(servers.map(({ pool }) => pool))
+  for (const { pool, drain } of servers)
+    if (drain === undefined || drain.code === 'list-drains') pools.delete(pool)
+  return pools
+}
+
+/** Throws the error again, with a clearer message if HAProxy does not run. */
+function throwClearly(failure: unknown): never {
+  if (!isNotRunning(failure)) throw failure
+  throw new RuntimeSocketError('HAProxy is just being started; try again in a moment', {
+    cause: failure,
+  })
+}

@@ -1,0 +1,103 @@
+import { messageOf, MusterError } from '../../../base/tools/index.ts'
+
+/**
+ * Says what is wrong, for example why a configuration is not in force or a file cannot be
+ * written.
+ */
+export interface HaproxyProblem {
+  /** A stable code, such as `ENOSPC`. Empty if there is none. */
+  readonly code: string
+  readonly message: string
+}
+
+/** Turns anything that was thrown into a code and a message. */
+export function problemOf(failure: unknown): HaproxyProblem {
+  const code = (failure as { readonly code?: unknown } | undefined)?.code
+  return { code: typeof code === 'string' ? code : '', message: messageOf(failure) }
+}
+
+/** HAProxy is not installed. Nothing was started or changed. */
+export class HaproxyMissingError extends MusterError {
+  readonly code = 'BALANCER_HAPROXY_MISSING'
+  constructor(path: string, options?: { cause: unknown }) {
+    super(
+      `cannot run ${path}; install HAProxy 2.6 or newer (Debian: apt-get install haproxy), ` +
+        'or set balancer.haproxy',
+      options,
+    )
+  }
+}
+
+export class HaproxyTooOldError extends MusterError {
+  readonly code = 'BALANCER_HAPROXY_TOO_OLD'
+  constructor(path: string, version: string) {
+    super(`${path} is version ${version}; Muster needs HAProxy 2.6 or newer. Nothing was started`)
+  }
+}
+
+/** HAProxy's check has refused the new file. The previous one stays in force. */
+export class ConfigRefusedError extends MusterError {
+  readonly code = 'BALANCER_CONFIG_REFUSED'
+  /** @param message HAProxy's error message */
+  constructor(refusedPath: string, message: string) {
+    super(
+      `HAProxy refused the new configuration, saved as ${refusedPath}. ` +
+        `The previous one, if any, still serves. HAProxy's words:\n${message}`,
+    )
+  }
+}
+
+/** A template is invalid or cannot be used. The previous configuration still serves. */
+export class TemplateError extends MusterError {
+  readonly code = 'BALANCER_TEMPLATE'
+}
+
+/** HAProxy cannot use a value of the configuration. Nothing was started. */
+export class BalancerConfigError extends MusterError {
+  readonly code = 'BALANCER_CONFIG'
+}
+
+/** HAProxy's socket did not answer. HAProxy may have executed some of the commands. */
+export class RuntimeSocketError extends MusterError {
+  readonly code = 'BALANCER_RUNTIME_SOCKET'
+}
+
+/** A reload has failed. The old worker still serves with the old configuration. */
+export class ReloadFailedError extends MusterError {
+  readonly code = 'BALANCER_RELOAD_FAILED'
+}
+
+/** HAProxy did not become ready, and was stopped. Its new file stays in place. */
+export class HaproxyStartError extends MusterError {
+  readonly code = 'BALANCER_HAPROXY_START'
+  constructor(reason: string, options?: { cause: unknown }) {
+    super(
+      `HAProxy did not start: ${reason}. Its output in the log says why, for example a port that is in use`,
+      options,
+    )
+  }
+}
+
+/** HAProxy gave an unexpected reply, so it may not have executed the command. */
+export class UnknownReplyError extends MusterError {
+  readonly code = 'BALANCER_UNKNOWN_REPLY'
+}
+
+/** HAProxy cannot listen on an address. No start or reload was tried. */
+export class BindError extends MusterError {
+  readonly code = 'BALANCER_BIND'
+  /** The address as it is written in the configuration. */
+  readonly address: string
+  constructor(message: string, address: string, options?: { cause: unknown }) {
+    super(message, options)
+    this.address = address
+  }
+}
+
+/** The operator has confirmed a plan, but the files or HAProxy have changed since. Nothing was done. */
+export class PlanStaleError extends MusterError {
+  readonly code = 'BALANCER_PLAN_STALE'
+  constructor(id: string) {
+    super(`plan ${id} is out of date; nothing was done. To see the current plan: muster plan`)
+  }
+}

@@ -1,0 +1,169 @@
+import { createHash, X509Certificate } from 'node:crypto'
+import {
+  chmod,
+  constants,
+  type FileHandle,
+  link as hardLink,
+  mkdir,
+  open,
+  readdir,
+  readFile,
+  realpath,
+  rm,
+  symlink,
+} from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
+import {
+  hasCode,
+  makeDirectory,
+  messageOf,
+  readRegularFile,
+  replaceFile,
+} from '../../../base/tools/index.ts'
+import { chrootOf, luaPath, workerSocketDirectory } from '../config/config.ts'
+import { TemplateError } from '../config/errors.ts'
+import {
+  type Attachment,
+  type Attachments,
+  fingerprintOf,
+  fitsInCommand,
+  parseEntries,
+  type Reference,
+} from '../file/attachments.ts'
+import { LUA_SCRIPT } from '../file/lua.ts'
+
+/** Larger files are compared by their beginning, their size and their modification time. */
+const BYTES_MAX = 4 << 20
+const CERTIFICATES_PER_DIRECTORY_MAX = 256
+
+/** Reads these files. Leaves out unreadable files, because `haproxy -c` reports them. */
+export async function readAttachments(references: readonly Reference[]): Promise<Attachments> {
+  const found = await Promise.all(references.map(readReference))
+  return new Map(found.flat())
+}
+
+/** Without O_NONBLOCK, opening a pipe could block a thread of Node.js for ever. */
+const READ = constants.O_RDONLY | constants.O_NONBLOCK
+
+async function readReference({ kind, path }: Reference): Promise<[string, Attachment][]> {
+  try {
+    await using file = await open(path, READ)
+    const status = await file.stat()
+    if (status.isDirectory()) return kind === 'certificate' ? await readDirectory(path) : []
+    if (!status.isFile()) return []
+    const usableKind = fitsInCommand(path) ? kind : 'other' // `other` is updated by reloads only
+    return [[path, attachmentOf(usableKind, await textOf(file))]]
+  } catch {
+    return []
+  }
+}
+
+/** Reads a directory's certificates, and its list of files, because a new file needs a reload. */
+async function readDirectory(path: string): Promise<[string, Attachment][]> {
+  const names = (await readdir(path)).filter(name => !/\.(key|ocsp|sctl|issuer|dh)$/.test(name)).sort()
+  const directory = path.replace(/\/+$/, '') // HAProxy shows the names without a second `/`
+  const paths = names.slice(0, CERTIFICATES_PER_DIRECTORY_MAX).map(name => `${directory}/${name}`)
+  const files = await Promise.all(paths.map(path => readReference({ kind: 'certificate', path })))
+  return [[path, { kind: 'other', digest: digestOf(names.join('\n')) }], ...files.flat()]
+}
+
+async function textOf(file: FileHandle): Promise<string> {
+  const { size, mtimeMs } = await file.stat()
+  const buffer = Buffer.alloc(Math.min(size, BYTES_MAX))
+  const { bytesRead } = await file.read(buffer, 0, buffer.length, 0)
+  return (
+    buffer.subarray(0, bytesRead).toString('latin1') + (size > BYTES_MAX ? `\n${size} ${mtimeMs}` : '')
+  )
+}
+
+/** Reads a file that HAProxy's configuration refers to. Kind `other`: only a reload can apply a change of it. */
+export function attachmentOf(kind: Reference['kind'], text: string): Attachment {
+  const other: Attachment = { kind: 'other', digest: digestOf(text) }
+  const isCut = text.length > BYTES_MAX // `textOf` has added a line
+  if (kind === 'other' || isCut) return other
+  return (kind === 'certificate' ? certificateOf(text) : parseEntries(kind, text)) ?? other
+}
+
+function certificateOf(pem: string): Attachment | undefined {
+  try {
+    const blocks = pem.match(BLOCK) ?? []
+    const [, ...issuers] = blocks.filter(block => CERTIFICATE.test(block))
+    const leaf = new X509Certificate(pem)
+    const fingerprint = fingerprintOf(leaf.fingerprint, issuers.length)
+    const digest = digestOf(blocks.join('\n').replace(/[ \t\r]/g, ''))
+    const hasKey = /PRIVATE KEY-----/.test(pem) // HAProxy's commands need the key, too
+    const validity = { startsAtMs: Date.parse(leaf.validFrom), endsAtMs: Date.parse(leaf.validTo) }
+    return { kind: 'certificate', fingerprint, digest, validity, pem: hasKey ? pem : undefined }
+  } catch {
+    return undefined // HAProxy itself reports a broken certificate
+  }
+}
+
+/** Matches the blocks that HAProxy reads. There may be other text between them. */
+const BLOCK = /-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----/gs
+const CERTIFICATE = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----/
+
+function digestOf(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
+}
+
+const TEMPLATE_BYTES_MAX = 1 << 20
+
+/** @throws TemplateError */
+export async function readTemplate(path: string): Promise<string> {
+  try {
+    return await readRegularFile(path, TEMPLATE_BYTES_MAX)
+  } catch (thrown) {
+    throw new TemplateError(`cannot read the template ${path}: ${messageOf(thrown)}`, { cause: thrown })
+  }
+}
+
+/** Makes the directories for HAProxy's sockets and for its file. @throws the system's error */
+export async function makeDirectories(runDir: string, configPath: string): Promise<void> {
+  await Promise.all([makeRunFiles(runDir), mkdir(dirname(configPath), { recursive: true })])
+}
+
+/** Makes the files without which HAProxy can neither start nor reload. @throws the system's error */
+export async function makeRunFiles(runDir: string): Promise<void> {
+  await makeChroot(runDir)
+  const path = luaPath({ runDir })
+  const current = await readFile(path, 'utf8').catch(() => undefined)
+  if (current !== LUA_SCRIPT) await replaceFile(path, LUA_SCRIPT)
+}
+
+/**
+ * Makes the root directory of HAProxy's workers.
+ *
+ * Workers connect to sockets in `<runDir>/haproxy`. That is a link to the directory with the same
+ * path in the chroot, so a socket's path is valid inside and outside.
+ * @throws the system's error
+ */
+async function makeChroot(runDir: string): Promise<void> {
+  const chroot = chrootOf({ runDir })
+  const link = workerSocketDirectory({ runDir })
+  let directory = chroot
+  for (const name of link.split('/')) {
+    directory = join(directory, name) // the first name is empty
+    await makeDirectory(directory)
+    await chmod(directory, 0o755) // whatever the umask is: the workers' user must get to the sockets
+  }
+  await symlink(`${basename(chroot)}${link}`, link).catch((failure: unknown) => {
+    if (!hasCode(failure, 'EEXIST')) throw failure
+  })
+  await linkSyslog(chroot)
+}
+
+/**
+ * Makes HAProxy's `log /dev/log` work in the chroot. That needs a hard link, so it fails silently if
+ * the socket is on another file system. systemd's is in /run, as the chroot is.
+ */
+export async function linkSyslog(chroot: string, socket = '/dev/log'): Promise<void> {
+  const path = join(chroot, 'dev/log')
+  try {
+    const source = await realpath(socket)
+    await mkdir(dirname(path), { recursive: true })
+    await chmod(dirname(path), 0o755)
+    await rm(path, { force: true })
+    await hardLink(source, path)
+  } catch {}
+}

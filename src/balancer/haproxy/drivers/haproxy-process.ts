@@ -1,0 +1,299 @@
+import { execFile } from 'node:child_process'
+import { readFile, readlink, rm } from 'node:fs/promises'
+import { resolve as resolvePath } from 'node:path'
+import {
+  type Clock,
+  hasCode,
+  identify,
+  type Log,
+  messageOf,
+  readProcess,
+  signalProcess,
+  sleep,
+  writeFileAtomic,
+} from '../../../base/tools/index.ts'
+import { EXTRA, type WorkerUser } from '../config/config.ts'
+import {
+  ConfigRefusedError,
+  HaproxyMissingError,
+  HaproxyTooOldError,
+  ReloadFailedError,
+} from '../config/errors.ts'
+import { askMaster } from './runtime-socket.ts'
+import { numberIn } from '../runtime/commands.ts'
+
+/** An installed program `haproxy`. */
+export interface Haproxy {
+  readonly path: string
+  /** For example `2.6.12-1+deb12u4`. */
+  readonly version: string
+}
+
+/** HAProxy's master and its workers. */
+export interface Processes {
+  readonly masterPid: number
+  /** Number of failed reloads since the last successful one. */
+  readonly failedReloads: number
+  /** The worker that serves. Undefined until a worker has loaded the file. */
+  readonly workerPid: number | undefined
+  /** The workers from before a reload, the newest first. */
+  readonly oldWorkerPids: readonly number[]
+}
+
+const CHECK_TIMEOUT_MS = 30_000
+const RELOAD_TIMEOUT_MS = 10_000
+const RELOAD_POLL_MS = 10
+
+/**
+ * @param path default: `haproxy` in PATH, or else /usr/sbin/haproxy, which is often not in PATH
+ * @throws HaproxyMissingError, HaproxyTooOldError
+ */
+export async function findHaproxy(path?: string): Promise<Haproxy> {
+  let failure: unknown
+  for (const candidate of path === undefined ? ['haproxy', '/usr/sbin/haproxy'] : [path]) {
+    try {
+      return await versionOf(candidate)
+    } catch (thrown) {
+      if (thrown instanceof HaproxyTooOldError) throw thrown
+      failure = thrown
+    }
+  }
+  throw new HaproxyMissingError(path ?? 'haproxy', { cause: failure })
+}
+
+async function versionOf(path: string): Promise<Haproxy> {
+  const { output } = await run(path, ['-v'])
+  const found = /^HA-?Proxy version ((\d+)\.(\d+)\S*)/m.exec(output)
+  if (found === null) throw new HaproxyMissingError(path, { cause: new Error(output.slice(0, 200)) })
+  const [, version = '', major, minor] = found
+  if (Number(major) < 2 || (Number(major) === 2 && Number(minor) < 6))
+    throw new HaproxyTooOldError(path, version)
+  return { path, version }
+}
+
+/** Saves the text as `<path>.refused` if HAProxy refuses it. @throws ConfigRefusedError */
+export async function assertAccepted(haproxy: Haproxy, path: string, text: string): Promise<void> {
+  const refused = `${path}.refused`
+  const message = await checkConfig(haproxy, `${path}.new`, text, refused)
+  if (message === undefined) return
+  await Promise.all([writeFileAtomic(refused, text), writeFileAtomic(`${refused}.txt`, `${message}\n`)])
+  throw new ConfigRefusedError(refused, message)
+}
+
+/**
+ * @param path a temporary file for the text
+ * @param name the name of the file in HAProxy's error message
+ * @returns the error message if HAProxy refuses the text
+ */
+export async function checkConfig(
+  haproxy: Haproxy,
+  path: string,
+  text: string,
+  name: string,
+): Promise<string | undefined> {
+  try {
+    await writeFileAtomic(path, text)
+    const refusal = await checkFile(haproxy, path)
+    return refusal && withSettings(refusal, text).replaceAll(path, name)
+  } finally {
+    await rm(path, { force: true })
+  }
+}
+
+/** @returns the error message if HAProxy refuses the file */
+export async function checkFile(haproxy: Haproxy, path: string): Promise<string | undefined> {
+  // Without `-W` HAProxy refuses `program` sections.
+  const { exitCode, output } = await run(haproxy.path, ['-W', '-c', '-f', path])
+  return exitCode === 0 ? undefined : output
+}
+
+/** Adds the setting to each error in a line of `balancer.extra`. The line has it as a comment. */
+function withSettings(message: string, text: string): string {
+  const lines = text.split('\n')
+  return message.replace(/\[[^\]\n]+:(\d+)\]/g, (place, number: string) => {
+    const comment = lines[Number(number) - 1]?.split(' # ').at(-1)
+    return comment?.startsWith(EXTRA) === true ? `${place} : ${comment}` : place
+  })
+}
+
+export function readIfThere(path: string): Promise<string | undefined> {
+  return readFile(path, 'utf8').catch((failure: unknown) => {
+    if (hasCode(failure, 'ENOENT')) return undefined
+    throw failure
+  })
+}
+
+/** @throws RuntimeSocketError if no master answers */
+export async function showProcesses(masterSocket: string, clock: Clock): Promise<Processes> {
+  const command = (line: string) => askMaster(masterSocket, line, { timeoutMs: 2_000, clock })
+  return parseProcesses(await command('show proc'), await command('@1 show info'))
+}
+
+export interface RunningMaster {
+  readonly pid: number
+  /** The file that the master reads at each reload. Undefined if unknown. */
+  readonly configPath: string | undefined
+}
+
+/** Finds the master behind this socket. Undefined if there is none, or no worker serves yet. */
+export async function findMaster(
+  masterSocket: string,
+  clock: Clock,
+): Promise<RunningMaster | undefined> {
+  const processes = await showProcesses(masterSocket, clock).catch(() => undefined)
+  if (processes?.workerPid === undefined) return undefined
+  const pid = processes.masterPid
+  return { pid, configPath: await configPathOf(pid).catch(() => undefined) }
+}
+
+async function configPathOf(pid: number): Promise<string | undefined> {
+  const [, path] = /\0-f\0([^\0]+)/.exec(await readFile(`/proc/${pid}/cmdline`, 'utf8')) ?? []
+  return path === undefined ? undefined : resolvePath(await readlink(`/proc/${pid}/cwd`), path)
+}
+
+/**
+ * Reads the answers to `show proc` and `@1 show info`. The second one comes from the serving
+ * worker. `show proc` alone is not enough: since HAProxy 3.1 it names a new worker too early,
+ * and after a failed reload it lists the serving worker among the old ones.
+ */
+export function parseProcesses(list: string, info: string): Processes {
+  const [, old = ''] = list.split('# old workers')
+  const master = /^(\d+)\s+master\s+\d+(?:\s+\[failed: (\d+)\])?/m.exec(list)
+  const workerPid = numberIn(info, 'Pid')
+  const oldPids = [...old.matchAll(/^(\d+)\s+worker\s/gm)].map(row => Number(row[1]))
+  return {
+    masterPid: Number(master?.[1] ?? 0),
+    failedReloads: Number(master?.[2] ?? 0),
+    workerPid,
+    oldWorkerPids: oldPids.filter(pid => pid !== workerPid),
+  }
+}
+
+/**
+ * Makes the master load its file again, and waits until a new worker serves.
+ * @returns the new worker's pid
+ * @throws ReloadFailedError if no new worker serves. The old one continues
+ */
+export async function reload(
+  masterSocket: string,
+  clock: Clock,
+  signal?: AbortSignal,
+): Promise<number> {
+  const before = await showProcesses(masterSocket, clock)
+  const deadlineMs = clock.nowMs() + RELOAD_TIMEOUT_MS
+  await sendReload(masterSocket, clock, deadlineMs, signal)
+  while (clock.nowMs() < deadlineMs) {
+    // The master does not answer while it restarts itself.
+    const now = await showProcesses(masterSocket, clock).catch(() => undefined)
+    const { failedReloads = 0, workerPid } = now ?? {}
+    if (failedReloads > before.failedReloads)
+      throw new ReloadFailedError('HAProxy could not load the new file')
+    const isNew = workerPid !== undefined && workerPid !== before.workerPid
+    if (isNew && failedReloads === 0) return workerPid // a successful reload resets the number
+    await sleep(clock, RELOAD_POLL_MS, signal)
+  }
+  throw new ReloadFailedError(`no new worker within ${RELOAD_TIMEOUT_MS} ms`)
+}
+
+/**
+ * Sends `reload`. HAProxy 2.6 closes the connection without an answer. Later versions answer
+ * when the reload has succeeded or failed. Since 3.1 the master refuses a reload while another
+ * one runs. Then `reload` is sent again, because the other reload may have read the old file.
+ */
+async function sendReload(
+  master: string,
+  clock: Clock,
+  deadlineMs: number,
+  signal?: AbortSignal,
+): Promise<void> {
+  for (;;) {
+    const answer = await askMaster(master, 'reload', { timeoutMs: 5_000, clock }).catch(() => '')
+    const hasFailed = answer.startsWith('Success=0')
+    if (!hasFailed) return
+    if (!answer.includes('reload is still in progress') || clock.nowMs() >= deadlineMs) {
+      const alerts = answer.split('\n').filter(line => line.startsWith('[ALERT]'))
+      throw new ReloadFailedError(
+        `HAProxy could not load the new file\n${alerts.join('\n').slice(0, 1_000)}`.trimEnd(),
+      )
+    }
+    await sleep(clock, RELOAD_POLL_MS, signal)
+  }
+}
+
+/** A worker from before a reload. It serves its connections until they end. */
+export interface OldWorker {
+  readonly pid: number
+  /** Number of open connections. */
+  readonly sessions: number
+  readonly ageMs: number
+}
+
+/**
+ * Ends the oldest old workers by SIGTERM if there are more than `max`, because they do not learn
+ * of changes, and continue to use removed servers. This closes their connections.
+ * @returns the remaining workers, the oldest last, and the ended ones
+ * @throws RuntimeSocketError
+ */
+export async function limitOldWorkers(
+  masterSocket: string,
+  max: number,
+  clock: Clock,
+): Promise<{ readonly remaining: readonly OldWorker[]; readonly ended: readonly OldWorker[] }> {
+  const { masterPid, oldWorkerPids } = await showProcesses(masterSocket, clock)
+  const describe = async (pid: number): Promise<OldWorker> => {
+    const reply = askMaster(masterSocket, `@!${pid} show info`, { timeoutMs: 2_000, clock })
+    const info = await reply.catch(() => '') // the worker may have just ended
+    const ageMs = (numberIn(info, 'Uptime_sec') ?? 0) * 1_000
+    return { pid, sessions: numberIn(info, 'CurrConns') ?? 0, ageMs }
+  }
+  const all = (await Promise.all(oldWorkerPids.map(describe))).sort((a, b) => a.ageMs - b.ageMs)
+  return {
+    remaining: all.slice(0, max),
+    ended: all.slice(max).filter(({ pid }) => endChild(pid, masterPid)),
+  }
+}
+
+/** Ends an old worker. Does nothing if another process has its pid now. */
+function endChild(pid: number, masterPid: number): boolean {
+  const found = identify(pid)
+  return (
+    found !== undefined && readProcess(pid)?.parent === masterPid && signalProcess(found, 'SIGTERM')
+  )
+}
+
+/**
+ * Finds the user and the group `haproxy`, for HAProxy's workers. Undefined if they do not exist, or
+ * if this process may not change its user and its root directory.
+ * @param log gets a warning if HAProxy's workers will run as root
+ */
+export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined> {
+  // `chroot` does the same as HAProxy will do. `haproxy -c` does not test it.
+  const test = run('/usr/sbin/chroot', ['--userspec=haproxy:haproxy', '/', 'id'])
+  const output = await test.then(({ output }) => output, messageOf)
+  const [, uid, gid] = /^uid=(\d+)\(haproxy\) gid=(\d+)/.exec(output) ?? []
+  if (uid !== undefined) return { uid: Number(uid), gid: Number(gid) }
+  if (process.getuid?.() === 0)
+    log?.warn(
+      { reason: output },
+      'HAProxy handles requests as root. It needs a user and a group haproxy',
+    )
+  return undefined
+}
+
+/** Returns how many files and sockets HAProxy can open. It inherits the agent's hard limit. */
+export async function descriptorLimit(): Promise<number> {
+  const limits = await readFile('/proc/self/limits', 'utf8').catch(() => '')
+  const [, hardLimit = '1024'] = /^Max open files\s+\S+\s+(\d+)/m.exec(limits) ?? []
+  return Number(hardLimit)
+}
+
+function run(path: string, args: readonly string[]): Promise<{ exitCode: number; output: string }> {
+  return new Promise((resolve, reject) => {
+    execFile(path, args, { timeout: CHECK_TIMEOUT_MS, maxBuffer: 1 << 20 }, (error, stdout, stderr) => {
+      const output = `${stdout}${stderr}`.trim()
+      if (error === null) resolve({ exitCode: 0, output })
+      else if (typeof error.code === 'number') resolve({ exitCode: error.code, output })
+      else reject(new Error(`${path}: ${messageOf(error)}`, { cause: error }))
+    })
+  })
+}

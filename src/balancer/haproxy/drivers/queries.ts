@@ -1,0 +1,219 @@
+import type { Clock } from '../../../base/tools/index.ts'
+import { VISITORS_TABLE } from '../config/config.ts'
+import { NEARLY_FULL } from '../file/visitors.ts'
+import {
+  type LongSessions,
+  type ServerCounters,
+  type ServerStatistics,
+  parseLongSessions,
+  parseServers,
+  parseStatistics,
+  parseVisitors,
+  SHOW_STATISTICS,
+  statRows,
+  type Visitor,
+} from '../runtime/statistics.ts'
+import {
+  type EndpointsOf,
+  type FormerServers,
+  parseClientAges,
+  type RemainingRequests,
+  remainingRequests,
+  sumOf,
+  NO_REQUESTS,
+} from '../runtime/remaining-requests.ts'
+import { numberIn, parseServersState } from '../runtime/commands.ts'
+import type { QueryServingPools } from './request-queue.ts'
+import { showProcesses } from './haproxy-process.ts'
+import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
+
+const TIMEOUT_MS = 2_000
+/** The timeout of queries for which clients wait. */
+const QUICK_TIMEOUT_MS = 1_000
+
+/** Reads all servers' checks and traffic in the current worker. @throws RuntimeSocketError */
+export function serverStatistics(
+  sockets: Sockets,
+  clock: Clock,
+  endpointsOf?: EndpointsOf,
+): Promise<ServerStatistics[]> {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session =>
+    parseStatistics(await session.command(SHOW_STATISTICS)).map(row => {
+      const address = endpointsOf?.(`${row.backend}/${row.server}`)?.[0]
+      return address === undefined ? row : { ...row, address }
+    }),
+  )
+}
+
+/** Reads the counters of all servers in the current worker. @throws RuntimeSocketError */
+export function serverCounters(
+  sockets: Sockets,
+  clock: Clock,
+  endpointsOf: EndpointsOf,
+): Promise<{ readonly pid: number | undefined; readonly servers: readonly ServerCounters[] }> {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => ({
+    pid: numberIn(await session.command('show info'), 'Pid'),
+    servers: parseServers(await session.command(SHOW_STATISTICS)).map(row => {
+      const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
+      return address === undefined ? row : { ...row, address }
+    }),
+  }))
+}
+
+/** Counts the long sessions of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */
+export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string, LongSessions>> {
+  return withSession(sockets, { timeoutMs: TIMEOUT_MS, clock }, async session =>
+    parseLongSessions(await session.command('show sess')),
+  )
+}
+
+/** Maps the clients of all workers from before a reload to the age of their request, ms. @throws RuntimeSocketError */
+export async function requestAges({ master }: Sockets, clock: Clock): Promise<Map<string, number>> {
+  const { oldWorkerPids } = await showProcesses(master, clock)
+  const texts: string[] = []
+  for (const pid of oldWorkerPids)
+    texts.push(await askMaster(master, `@!${pid} show sess`, { timeoutMs: TIMEOUT_MS, clock }))
+  return parseClientAges(texts.join('\n'))
+}
+
+/** Visitors that an operator should know. */
+export interface NotableVisitors {
+  /** Defined while HAProxy has nearly all connections that it may have. `largest` has the most. */
+  readonly full:
+    | { readonly used: number; readonly max: number; readonly largest: Visitor | undefined }
+    | undefined
+  /** Addresses that may be proxies, but are not in `trusted_proxies`. */
+  readonly proxies: readonly Visitor[]
+  /** The number of addresses that have connected in the last minute. */
+  readonly addressCount: number
+}
+
+/** A user's template may lack the table of visitors. Then none are listed. @throws RuntimeSocketError */
+export function notableVisitors(sockets: Sockets, clock: Clock): Promise<NotableVisitors> {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
+    const show = (filter: string) => session.command(`show table ${VISITORS_TABLE} data.${filter}`)
+    const table = await show('gpc0_rate gt 0')
+    const known = {
+      proxies: parseVisitors(table),
+      addressCount: Number(/\bused:(\d+)/.exec(table)?.[1] ?? 0),
+    }
+    const info = await session.command('show info')
+    const [used = 0, max = 0] = [numberIn(info, 'CurrConns'), numberIn(info, 'Maxconn')]
+    // The limit for an address can keep the connections just below `NEARLY_FULL`.
+    if (max === 0 || used < max * NEARLY_FULL * 0.95) return { full: undefined, ...known }
+    const large = parseVisitors(await show(`conn_cur gt ${Math.floor(max / 20)}`))
+    const [largest] = large.sort((a, b) => b.connections - a.connections)
+    return { full: { used, max, largest }, ...known }
+  })
+}
+
+/**
+ * Counts the requests that still run on each endpoint.
+ * @param also `ages`: finds their ages. For that, HAProxy has to list all sessions. `close`: ends the
+ * requests of endpoints that are out of traffic
+ * @throws RuntimeSocketError
+ */
+export type CountRequests = (
+  endpoints: readonly string[],
+  also?: 'ages' | 'close',
+) => Promise<Map<string, RemainingRequests>>
+
+/** Maximum number of endpoints for which `requestCounter` stores server names. */
+const FORMER_MAX = 1024
+
+/**
+ * Returns a function that counts requests in the current worker and in all old ones. It also
+ * stores the names of the HAProxy servers that had each endpoint: a server that is taken out
+ * loses its address at once, but HAProxy still counts its requests by name.
+ */
+export function requestCounter(
+  sockets: Sockets,
+  clock: Clock,
+  endpointsOf?: EndpointsOf,
+): CountRequests {
+  const formerServers = new Map<string, readonly string[]>()
+  const options = { timeoutMs: TIMEOUT_MS, clock }
+  return async (endpoints, also) => {
+    const { oldWorkerPids } = await showProcesses(sockets.master, clock)
+    const requests = await withSession(sockets, options, session =>
+      countInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
+    )
+    for (const [endpoint, { isReachable, servers }] of requests) {
+      if (!isReachable) continue // it was taken out, so keep the names of its former servers
+      formerServers.delete(endpoint) // so that `set` adds it as the newest
+      formerServers.set(endpoint, [...servers.keys()])
+      const [oldest = ''] = formerServers.keys()
+      if (formerServers.size > FORMER_MAX) formerServers.delete(oldest)
+    }
+    for (const pid of oldWorkerPids) {
+      const command = (line: string) => askMaster(sockets.master, `@!${pid} ${line}`, options)
+      for (const [endpoint, old] of await countInWorker(command, endpoints, also, endpointsOf)) {
+        // New clients do not reach an old worker.
+        const closed = { ...old, isOpen: false, isReachable: false }
+        requests.set(endpoint, sumOf(requests.get(endpoint) ?? NO_REQUESTS, closed))
+      }
+    }
+    return requests
+  }
+}
+
+async function countInWorker(
+  command: (line: string) => Promise<string>,
+  endpoints: readonly string[],
+  also: 'ages' | 'close' | undefined,
+  endpointsOf: EndpointsOf | undefined,
+  formerServers?: FormerServers,
+): Promise<Map<string, RemainingRequests>> {
+  const texts = { states: await command('show servers state'), stat: await command(SHOW_STATISTICS) }
+  const found = remainingRequests(texts, endpoints, formerServers, endpointsOf)
+  const isBusy = [...found.values()].some(({ sessions }) => sessions > 0)
+  if (also === 'close')
+    await closeRequests(command, found, formerServers && parseServersState(texts.states))
+  if (also !== 'ages' || !isBusy) return found
+  const sess = await command('show sess') // contains the ages of requests
+  return remainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
+}
+
+/** @param states undefined in an old worker, where no slot gets another server */
+async function closeRequests(
+  command: (line: string) => Promise<string>,
+  requests: ReadonlyMap<string, RemainingRequests>,
+  states: ReturnType<typeof parseServersState> | undefined,
+): Promise<void> {
+  for (const [server, sessions] of [...requests.values()].flatMap(({ servers }) => [...servers]))
+    if (sessions > 0 && (states === undefined || states.get(server)?.admin === 'maint'))
+      await command(`shutdown sessions server ${server}`)
+}
+
+export function servingPoolsQuery(sockets: Sockets, clock: Clock): QueryServingPools {
+  return pools =>
+    withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
+      const worker = workerOf(await session.command('show info'))
+      const serving = new Map<string, readonly string[]>()
+      for (const pool of pools) {
+        const addresses = servingIn(await session.command(`show stat ${pool} 4 -1`))
+        // Also adds a pool whose servers all use unix sockets, but with an empty list.
+        if (addresses.length > 0) serving.set(pool, addresses.filter(isIpAndPort))
+      }
+      return { worker, pools: serving }
+    })
+}
+
+/** Reads the answer to `show info`. Undefined if it lacks the pid or the uptime. */
+export function workerOf(info: string): { readonly pid: number; readonly ageMs: number } | undefined {
+  const [pid, seconds] = [numberIn(info, 'Pid'), numberIn(info, 'Uptime_sec')]
+  return pid === undefined || seconds === undefined ? undefined : { pid, ageMs: seconds * 1_000 }
+}
+
+/** Reads the addresses of servers that are up or unchecked, have a weight, and are no backups. */
+export function servingIn(csv: string): string[] {
+  const isServing = (row: (column: string) => string) =>
+    /^(UP|no check)/.test(row('status')) && row('bck') === '0' && row('weight') !== '0'
+  return statRows(csv)
+    .filter(isServing)
+    .map(row => row('addr'))
+}
+
+function isIpAndPort(text: string): boolean {
+  return /^[\d.]+:\d+$|^\[[\da-f:.]+\]:\d+$/i.test(text)
+}

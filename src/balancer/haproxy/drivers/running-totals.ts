@@ -1,0 +1,142 @@
+import { type Clock, groupBy, sleep, sumOf } from '../../../base/tools/index.ts'
+import { numberIn } from '../runtime/commands.ts'
+import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
+import {
+  askMaster,
+  openRuntimeSession,
+  type RuntimeSession,
+  type Sockets,
+  withSession,
+} from './runtime-socket.ts'
+
+/** The fields that only grow. The others tell how things are now. */
+const SUMS = [
+  'requests',
+  'errors',
+  'unanswered',
+  'answers',
+  'clientAborts',
+  'responseErrors',
+  'serverAborts',
+] as const
+
+type Sums = Record<(typeof SUMS)[number], number>
+
+/** The counters of a backend in all workers. */
+export interface BackendTotals extends BackendCounters {
+  /** Requests and tunnels in workers from before a reload. They are not part of `open`. */
+  readonly openInOldWorkers: number
+}
+
+const TIMEOUT_MS = 1_000
+/** The time in which busy clients send their last request to an old worker. Each idle connection brings one. */
+const LAST_REQUESTS_MS = 250
+/** Older workers have only long streams left, so they are read in turn, one at a time. */
+const OLD_WORKERS_READ = 2
+const WORKERS_KEPT = 16
+
+/** Adds up the counters of all workers. HAProxy itself counts from 0 after each reload. */
+export class RunningTotals {
+  readonly #sockets: Sockets
+  readonly #options: { readonly clock: Clock; readonly timeoutMs: number }
+  /** The last counters of each worker, by its pid and the backend. */
+  readonly #workers = new Map<number | undefined, Map<string, BackendCounters>>()
+  #totals = new Map<string, Sums>()
+  /** Sessions with workers that are being replaced. A worker does not end while it has one. */
+  readonly #held = new Set<RuntimeSession>()
+  /** The last answer of each worker from before a reload, by its pid. */
+  readonly #old = new Map<number, readonly BackendCounters[]>()
+  #isReadingOld = false
+  #turn = 0
+
+  constructor(sockets: Sockets, clock: Clock) {
+    this.#sockets = sockets
+    this.#options = { clock, timeoutMs: TIMEOUT_MS }
+  }
+
+  /**
+   * Returns the counters of the current worker's backends, with all that earlier workers have counted
+   * since the first call.
+   * @param oldPids the workers from before a reload, the newest first. @throws RuntimeSocketError
+   */
+  async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
+    const { backends } = await withSession(this.#sockets, this.#options, session => this.#ask(session))
+    for (const session of this.#held) await this.#ask(session).catch(() => undefined)
+    void this.#readOld(oldPids)
+    const old = groupBy([...this.#old.values()].flat(), ({ backend }) => backend)
+    const totals = backends.map(counters => ({
+      ...counters,
+      ...this.#totals.get(counters.backend),
+      openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
+    }))
+    this.#totals = new Map(totals.map(counters => [counters.backend, sumsOf(name => counters[name])]))
+    return totals
+  }
+
+  /** Runs a reload, and takes the last count of the worker that it replaces. */
+  async across<T>(reload: () => Promise<T>): Promise<T> {
+    if (this.#workers.size === 0) return await reload() // nobody counts
+    const { admin } = this.#sockets
+    const session = admin && (await openRuntimeSession(admin, this.#options).catch(() => undefined))
+    if (!session) {
+      await this.read().catch(() => undefined) // the master's socket cannot keep a worker
+      return await reload()
+    }
+    this.#held.add(session)
+    try {
+      return await reload()
+    } finally {
+      void this.#askLast(session).finally(() => {
+        this.#held.delete(session)
+        session.close()
+      })
+    }
+  }
+
+  async #askLast(session: RuntimeSession): Promise<void> {
+    const { connections = 0 } = (await this.#ask(session).catch(() => undefined)) ?? {}
+    if (connections === 0) return
+    await sleep(this.#options.clock, LAST_REQUESTS_MS)
+    await this.#ask(session).catch(() => undefined)
+  }
+
+  /** Nobody waits for this, because an old worker may hang. Its numbers are in the next reading. */
+  async #readOld(pids: readonly number[]): Promise<void> {
+    for (const pid of this.#old.keys()) if (!pids.includes(pid)) this.#old.delete(pid)
+    if (this.#isReadingOld) return
+    this.#isReadingOld = true
+    const older = pids.slice(OLD_WORKERS_READ)
+    const inTurn = older.filter((_, index) => index === this.#turn % older.length)
+    this.#turn++
+    for (const pid of [...pids.slice(0, OLD_WORKERS_READ), ...inTurn]) {
+      const answer = askMaster(this.#sockets.master, `@!${pid} ${SHOW_BACKENDS}`, this.#options)
+      const backends = parseBackends(await answer.catch(() => ''))
+      this.#old.set(pid, backends)
+      if (this.#workers.has(pid)) this.#add(pid, backends) // the counts of others are older than this agent
+    }
+    this.#isReadingOld = false
+  }
+
+  async #ask(session: RuntimeSession) {
+    const info = await session.command('show info')
+    const backends = parseBackends(await session.command(SHOW_BACKENDS))
+    this.#add(numberIn(info, 'Pid'), backends)
+    return { backends, connections: numberIn(info, 'CurrConns') }
+  }
+
+  #add(pid: number | undefined, backends: readonly BackendCounters[]): void {
+    const last = this.#workers.get(pid) ?? new Map<string, BackendCounters>()
+    this.#workers.set(pid, last)
+    if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
+    for (const now of backends) {
+      const [before, total] = [last.get(now.backend), this.#totals.get(now.backend)]
+      const sums = sumsOf(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
+      this.#totals.set(now.backend, sums)
+      last.set(now.backend, now)
+    }
+  }
+}
+
+function sumsOf(valueOf: (name: keyof Sums) => number): Sums {
+  return Object.fromEntries(SUMS.map(name => [name, valueOf(name)])) as Sums
+}

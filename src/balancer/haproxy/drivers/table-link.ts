@@ -1,0 +1,126 @@
+/**
+ * Connects this HAProxy with that of another balancer, by HAProxy's peers protocol 2.1 (`doc/peers.txt` in
+ * its source). Each agent greets its own HAProxy as one of the links in `file/peers.ts`. After the greeting
+ * the protocol is the same in both directions, so the agents only pass the messages on.
+ */
+import { connect, type Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
+import { type Clock, deferred, type Timer } from '../../../base/tools/index.ts'
+import { linkName, PEERS } from '../file/peers.ts'
+
+export interface TableLink {
+  /** Resolves when the other HAProxy has sent all its entries. Stays pending if the link ends before. */
+  readonly learned: Promise<void>
+  /** Resolves when the link has ended, as at each reload of either HAProxy. Both connections are closed then. */
+  readonly ended: Promise<void>
+  close(): void
+}
+
+const GREETED = '200\n'
+/** A message begins with its class and its type. These are types of the class `CONTROL`. */
+const [CONTROL, RESYNC_REQUEST, RESYNC_FINISHED, RESYNC_PARTIAL] = [0, 0, 1, 2]
+/** The lowest type of a message that has a length and a body. */
+const TYPE_WITH_BODY = 128
+/** A message must fit into HAProxy's buffer, which has 16 KiB by default. */
+const MESSAGE_BYTES_MAX = 2 ** 20
+/**
+ * HAProxy asks for all entries only in its first seconds, and forgets at a reload which ones it has not
+ * sent yet. So each link begins with all entries. Before that, both sides get this time to send their latest
+ * changes, which older entries would overwrite.
+ */
+const RESYNC_AFTER_MS = 100
+/** HAProxy sends a heartbeat after 3 s of silence. It does not miss the other's while it has entries to send. */
+const SILENCE_MS_MAX = 4_000
+/** HAProxy sends an entry for each request. With this pause, the agent wakes at most 200 times a second for them. */
+const BATCH_PAUSE_MS = 5
+const BATCH_BYTES_MAX = 2 ** 18
+
+/** @param remote a stream to the other agent, which calls this function, too. The link owns it */
+export function linkTables(
+  remote: Duplex,
+  { socketPath, number }: { readonly socketPath: string; readonly number: number },
+  clock: Clock,
+): TableLink {
+  const [learned, ended] = [deferred<void>(), deferred<void>()]
+  let resync: Timer | undefined
+  let greeting = ''
+  let isHeard = false
+  const begin = () => {
+    passMessages(remote, local, type => {
+      if (type === RESYNC_REQUEST) resync?.cancel()
+      if (type === RESYNC_FINISHED || type === RESYNC_PARTIAL) learned.resolve()
+    })
+    remote.on('data', () => (isHeard = true))
+    resync = clock.after(RESYNC_AFTER_MS, () => local.write(Uint8Array.of(CONTROL, RESYNC_REQUEST)))
+  }
+  const local = connectInBatches(socketPath, clock, (bytes, done) => {
+    const missing = GREETED.length - greeting.length
+    greeting += bytes.toString('latin1', 0, missing)
+    if (!GREETED.startsWith(greeting)) return close()
+    if (missing > 0 && greeting === GREETED) begin()
+    remote.write(bytes.subarray(missing), done)
+  })
+  const checkSilence = () => {
+    if (!isHeard) return close()
+    isHeard = false
+    silence = clock.after(SILENCE_MS_MAX, checkSilence)
+  }
+  let silence = clock.after(SILENCE_MS_MAX, checkSilence)
+  const close = () => {
+    resync?.cancel()
+    silence.cancel()
+    local.destroy()
+    remote.destroy()
+    ended.resolve()
+  }
+  for (const stream of [local, remote]) stream.on('error', close).on('end', close).on('close', close)
+  local.write(`HAProxyS 2.1\n${PEERS}\n${linkName(number)} 0 1\n`)
+  return { learned: learned.promise, ended: ended.promise, close }
+}
+
+/** Reads again only when `onBytes` has called `done`, and a pause has passed. A paused stream would go on reading. */
+function connectInBatches(
+  path: string,
+  clock: Clock,
+  onBytes: (bytes: Buffer, done: () => void) => void,
+): Socket {
+  const buffer = Buffer.alloc(BATCH_BYTES_MAX)
+  const callback = (length: number) => {
+    onBytes(buffer.subarray(0, length), () => clock.after(BATCH_PAUSE_MS, () => socket.resume()))
+    return false
+  }
+  const socket = connect({ path, onread: { buffer, callback } })
+  return socket
+}
+
+/** Writes only whole messages, so that the agent can put one of its own between them. */
+function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undefined) => void): void {
+  let rest: Buffer = Buffer.alloc(0)
+  to.on('drain', () => from.resume())
+  from.on('data', (chunk: Buffer) => {
+    const bytes = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
+    let start = 0
+    for (let end = messageEnd(bytes, 0); end <= bytes.length; end = messageEnd(bytes, start)) {
+      if (bytes[start] === CONTROL) onControl(bytes[start + 1])
+      start = end
+    }
+    rest = bytes.subarray(start)
+    if (rest.length > MESSAGE_BYTES_MAX) from.destroy()
+    else if (!to.write(bytes.subarray(0, start))) from.pause()
+  })
+}
+
+/** Returns the position after the message that begins at `start`. Beyond the bytes if it is not complete. */
+function messageEnd(bytes: Uint8Array, start: number): number {
+  if ((bytes[start + 1] ?? 0) < TYPE_WITH_BODY) return start + 2
+  // HAProxy's numbers: a first byte from 240 on, and each later one from 128 on, says that another follows.
+  let position = start + 2
+  let length = bytes[position++] ?? Number.POSITIVE_INFINITY
+  for (let factor = 16, hasMore = length >= 240; hasMore; factor *= 128) {
+    const byte = bytes[position++]
+    if (byte === undefined) return Number.POSITIVE_INFINITY
+    length += byte * factor
+    hasMore = byte >= 128
+  }
+  return position + length
+}

@@ -1,0 +1,446 @@
+import { formatAddress, groupBy } from '../../../base/tools/index.ts'
+import type { TemplateServer } from '../../pool/index.ts'
+import {
+  type BalancerConfig,
+  bindsOf,
+  chrootOf,
+  crtOptions,
+  DASHBOARD_BACKEND,
+  dashboardOrigin,
+  dashboardPath,
+  checkTimeoutOf,
+  queuePath,
+  EXTRA,
+  fnv1a,
+  frontendNameOf,
+  httpsPortOf,
+  retriesOf,
+  retryOnOf,
+  socketPaths,
+  hashes,
+} from '../config/config.ts'
+import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
+import { ACCESS_LOG_FORMAT } from './access-log.ts'
+import { luaLines, markVariable, watchLines } from './lua.ts'
+import { peersLines } from './peers.ts'
+import { forwardedLines, limitLines, streamLimitLines, TABLE_LINES, targetLines } from './visitors.ts'
+
+/** A numbered `server` line. `occupant` is the `ip:port` that uses it, undefined if none does. */
+interface Slot {
+  readonly number: number
+  readonly occupant: string | undefined
+  /** The occupant, or the former one of a free slot. */
+  readonly lastOccupant?: string | undefined
+}
+
+export type TemplateData = ReturnType<typeof templateData>
+type ServerData = ReturnType<typeof serverData>
+
+/** The servers that a user's template lists itself. */
+interface StaticServers {
+  readonly ids: ReadonlySet<number>
+  isTaken(name: string): boolean
+  includes(server: TemplateServer): boolean
+}
+
+/**
+ * Lists that few templates use are getters, because an unused getter costs nothing.
+ * @param maxconn HAProxy's `maxconn`, as far as the descriptor limit allows it
+ * @param staticServers are not repeated in `servers` and `addresses`
+ */
+export function templateData(
+  config: BalancerConfig,
+  servers: readonly TemplateServer[],
+  slots: ReadonlyMap<string, readonly Slot[]>,
+  maxconn: number,
+  staticServers?: StaticServers,
+) {
+  const inUse = servers.filter(
+    ({ pool, targetState }) => targetState !== 'maint' && Object.hasOwn(config.pools, pool),
+  )
+  const isNotStatic = (server: TemplateServer) => staticServers?.includes(server) !== true
+  const pools = Object.entries(config.pools).map(([name, pool]) => {
+    const inPool = servers.filter(server => server.pool === name)
+    return {
+      ...poolData(name, config, pool),
+      slots: slotsData(slots.get(name) ?? [], inPool, config, pool),
+      get servers() {
+        return namedServers(sorted(inPool.filter(isNotStatic)), staticServers)
+      },
+    }
+  })
+  const poolsAndFrontends = [...Object.values(config.pools), ...Object.values(config.frontends)]
+  return {
+    node: { name: config.node.name, ip: config.node.ip },
+    frontends: Object.entries(config.frontends).map(([name, frontend]) =>
+      frontendData(name, frontend, config, maxconn),
+    ),
+    pools,
+    /** The same pools by name: `{{#each pool.web.servers}}`. */
+    pool: Object.fromEntries(pools.map(pool => [pool.name, pool])),
+    get members() {
+      const members = uniqueBy(sorted(inUse), server => server.name)
+      return members.map(({ name, host, ip }) => ({ name, host, ip }))
+    },
+    /**
+     * The servers of all pools, for simple templates that users had before Muster. `host` is the
+     * member's name, or `name:port` for its second endpoint, because HAProxy needs unique names.
+     */
+    get addresses() {
+      return addressesOf(sorted(inUse.filter(isNotStatic)), staticServers)
+    },
+    settings: {
+      adminSocket: socketPaths(config).admin,
+      masterSocket: socketPaths(config).master,
+      maxconn,
+      statsBind: config.stats === false ? null : formatAddress(config.stats),
+      oldWorkerMs: config.old_workers.max_age,
+      /** The root directory of HAProxy's workers. Null: they run as the agent's user, without one. */
+      chroot: config.workerUser === undefined ? null : chrootOf(config),
+      workerLines: workerLines(config),
+      /** Lines for `global`. They load the actions that `watchLines` use. */
+      luaLines: luaLines(config),
+      /** Sections with the stick tables of `limitLines`. */
+      tableLines: TABLE_LINES,
+      hasStickTables: pools.some(({ stickOn }) => stickOn !== null),
+      /** Lines for the end of `global`. Tables with `peers muster` survive reloads, and all balancers share them. */
+      peersLines: peersLines(config),
+      /** The `log-format` of the access log. Null: there is none. */
+      accessLog: config.access_log === false ? null : ACCESS_LOG_FORMAT,
+      tcp: poolsAndFrontends.some(({ mode }) => mode === 'tcp'),
+    },
+    /** For `tls.hosts`: `crt` belongs into a `bind` line, `lines` into the frontend of port 80. */
+    acme: {
+      crt: crtOptions([...(config.acme?.certificates.values() ?? [])]),
+      lines: challengeLines(config),
+    },
+    /** For `dashboard.host`, else empty: `rule` belongs before a frontend's `use_backend` lines. */
+    dashboard: dashboardData(config),
+    extra: {
+      global: extraLines(config.extra.global, 'global'),
+      defaults: extraLines(config.extra.defaults, 'defaults'),
+      stats: extraLines(config.extra.stats, 'stats'),
+      /** True if `defaults` has the user's own answer for status 503. */
+      hasErrorPage: config.extra.defaults.some(line =>
+        /^(?:errorfiles|(?:error\w+|http-error status) 503)\s/.test(line),
+      ),
+    },
+    data: config.data,
+  }
+}
+
+function frontendData(
+  name: string,
+  frontend: FrontendSettings,
+  config: BalancerConfig,
+  maxconn: number,
+) {
+  const binds = bindsOf(frontend, config)
+  const isTcp = frontend.mode === 'tcp'
+  return {
+    settings: frontend,
+    name: frontendNameOf(name, config),
+    tcp: isTcp,
+    /** For `bind {{bind}}`. Each address gets a `bind` line of its own. */
+    bind: binds.join('\n    bind '),
+    binds,
+    pool: frontend.pool,
+    extra: extraLines(linesFor(config.extra.frontends, name), `frontends.${name}`),
+    /** Lines that keep one address from using up the connections. They need `settings.tableLines`. */
+    limitLines: limitLines(frontend, config, maxconn),
+    streamLimitLines: streamLimitLines(maxconn),
+    /** Lines that refuse or correct a host or a path that rules could misread. */
+    targetLines: targetLines(frontend, config),
+    /** Lines that replace the `X-Forwarded-*` headers of visitors. */
+    forwardedLines: forwardedLines(frontend, config),
+    routes: frontend.routes.map(routeData),
+    tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
+    redirectToHttps: frontend.redirect_to_https,
+    /** The port in a redirect: `:8443`, or empty for 443. */
+    httpsPort: httpsPortOf(frontend),
+    /** In mode tcp, clients have the same timeout as servers. */
+    timeoutClientMs: isTcp ? (config.pools[frontend.pool ?? '']?.timeouts.server ?? 3_600_000) : 60_000,
+  }
+}
+
+/**
+ * Lets HAProxy answer the challenge HTTP-01 (RFC 8555, section 8.3): the token in the path, a dot, and the
+ * account's thumbprint. Names under a wildcard get this answer, too: otherwise any server of a pool could
+ * get certificates for them. Challenges for other host names pass, because they may be for certbot.
+ */
+function challengeLines({ acme }: BalancerConfig): string[] {
+  const hosts = [...(acme?.certificates.keys() ?? [])]
+  if (acme === undefined || hosts.length === 0) return []
+  const patternOf = (host: string) => (host.startsWith('*.') ? `end ${host.slice(1)}` : `str ${host}`)
+  const answer = `%[path,field(-1,/)].%[str(thumbprint),map(${acme.accountMap})]`
+  return [
+    ...hosts.map(host => `acl acme.host req.hdr(host),host_only -i -m ${patternOf(host)}`),
+    "acl acme.path path -m reg '^/\\.well-known/acme-challenge/[A-Za-z0-9_-]+$'",
+    `http-request return status 200 content-type text/plain lf-string "${answer}" if acme.host acme.path`,
+  ]
+}
+
+/** The backend itself refuses plain HTTP, so that a mistake in a template cannot expose the keys. */
+function dashboardData(config: BalancerConfig) {
+  const host = config.dashboardHost
+  if (host === undefined) return { rule: '', backend: '' }
+  const lines = [
+    `backend ${DASHBOARD_BACKEND}`,
+    'mode http',
+    'timeout connect 1s',
+    'timeout server 60s',
+    'option http-server-close',
+    `http-request redirect location ${dashboardOrigin(host, config)}/ unless { ssl_fc }`,
+    'http-request disable-l7-retry', // an action must not run twice
+    `server agent unix@${dashboardPath(config)} no-check`,
+  ]
+  return {
+    rule: `use_backend ${DASHBOARD_BACKEND} if { req.hdr(host),host_only -i -m str ${host} }`,
+    backend: lines.join('\n    '),
+  }
+}
+
+function routeData({ host, path, pool }: FrontendSettings['routes'][number], index: number) {
+  const id = `route${index + 1}`
+  const acls: string[] = []
+  if (host.length > 0) acls.push(`${id}.host`)
+  if (path) acls.push(`${id}.path`)
+  return {
+    /** Unique within its frontend, for the names of ACLs. */
+    id,
+    hosts: host.map(name =>
+      name.startsWith('*.') ? { match: 'end', value: name.slice(1) } : { match: 'str', value: name },
+    ),
+    /** The lines of the ACL `ID.path`. */
+    pathTests: path ? pathTests(path) : [],
+    /** A request must match all these ACLs. */
+    condition: acls.join(' '),
+    pool,
+  }
+}
+
+/** A route can keep requests away from a path. So the forms of Traefik also fit `/%61pi` and `//api`, as they do there. */
+function pathTests(path: string): string[] {
+  if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
+  const test = `-m ${path.endsWith('*') ? 'beg' : 'str'} ${path.slice(0, -1)}`
+  return [`path ${test}`, `path,url_dec,regsub(/+,/,g) ${test}`]
+}
+
+function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
+  const { check, hold, sticky, timeouts } = pool
+  const { attempts } = pool.retries
+  const unsafeAttempts = pool.retries.unsafe ? attempts : 0
+  return {
+    settings: pool,
+    name,
+    tcp: pool.mode === 'tcp',
+    balance: pool.balance,
+    /** True if `balance` chooses the server by a hash. */
+    hashes: hashes(pool),
+    /** HAProxy's variable with the time until which the queue serves the newest request first. */
+    lifoVariable: markVariable('lifo', name),
+    checkPath: check.http,
+    checkHost: check.host,
+    checkExpect: check.expect,
+    checkPort: check.port,
+    checkTimeoutMs: checkTimeoutOf(pool),
+    checkFall: check.fall,
+    checkRise: check.rise,
+    /** The intervals between checks of a server that is up, changing its state, or down. */
+    checkIntervalMs: check.interval,
+    checkFastMs: Math.min(200, check.interval),
+    checkDownMs: Math.min(500, check.interval),
+    /** True if a cookie keeps clients on a server. Only then the next two values are used. */
+    sticky: sticky?.cookie !== undefined,
+    cookieName: sticky?.cookie ?? 'SRV',
+    cookieKey: sticky?.key ?? name,
+    /** `stickOn` and `stickType`, for a table that keeps clients on their server. */
+    ...stickTable(sticky),
+    retries: retriesOf(pool),
+    /** The values of `retry-on`, for methods that may be repeated and for all others. */
+    retryOn: retryOnOf(pool, attempts),
+    retryOnUnsafe: retryOnOf(pool, unsafeAttempts),
+    /** Lines that limit how often a request is sent, for the same two kinds of methods. */
+    watchLines: watchLines(attempts),
+    watchLinesUnsafe: watchLines(unsafeAttempts),
+    h2: pool.protocol === 'h2',
+    /** The unix socket where requests wait while no server is up. Null if they do not wait. */
+    queue: hold.time === 0 ? null : queuePath(config, name),
+    holdMs: hold.time,
+    slowStartMs: pool.slow_start || null,
+    timeoutConnectMs: timeouts.connect,
+    timeoutServerMs: timeouts.server,
+    timeoutQueueMs: timeouts.queue,
+    maxconn: pool.max_connections,
+    /** True for `leastconn` without `maxconn`. HAProxy 3.2 can then leave a request in its queue. */
+    isUnlimitedLeastconn: pool.balance === 'leastconn' && !pool.max_connections,
+    maxqueue: pool.max_queue,
+    /** Options for each `server` line: TLS, HTTP/2, PROXY protocol. Empty, or begins with a space. */
+    serverOptions: serverOptions(pool),
+    serverTls: pool.server_tls !== null,
+    extra: extraLines(linesFor(config.extra.pools, name), `pools.${name}`),
+  }
+}
+
+/** A pool or a frontend can have the name of a method, such as `constructor`. */
+function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: string) {
+  return Object.hasOwn(byName, name) ? byName[name] : undefined
+}
+
+/** Adds the setting to each line as a comment. `checkConfig` finds it there. */
+function extraLines(lines: readonly string[] = [], setting: string): string[] {
+  return lines.map(line => `${line} # ${EXTRA}.${setting}`)
+}
+
+/** The user and the root directory of HAProxy's workers. Lines of `balancer.extra` replace them. */
+function workerLines(config: BalancerConfig): string[] {
+  if (config.workerUser === undefined) return []
+  const isOwn = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
+  const lines = [
+    isOwn(/^chroot\s/) ? '' : `chroot ${chrootOf(config)}`,
+    isOwn(/^(?:user|uid)\s/) ? '' : 'user haproxy',
+    isOwn(/^(?:group|gid)\s/) ? '' : 'group haproxy',
+  ]
+  return lines.filter(line => line !== '')
+}
+
+function stickTable(sticky: PoolSettings['sticky']) {
+  if (sticky?.header !== undefined)
+    return { stickOn: `req.hdr(${sticky.header})`, stickType: 'string len 64' }
+  return sticky?.source === true
+    ? { stickOn: 'src', stickType: 'ipv6' }
+    : { stickOn: null, stickType: null }
+}
+
+function serverOptions({ server_tls: tls, send_proxy: proxy, protocol }: PoolSettings): string {
+  const options: string[] = []
+  if (tls !== null) options.push(`ssl verify ${tls.verify}`)
+  const ca = tls?.ca?.startsWith('/') ? tls.ca : '@system-ca' // paths are already absolute
+  if (tls?.verify === 'required') options.push(`ca-file ${ca}`)
+  if (protocol === 'h2') options.push(tls === null ? 'proto h2' : 'alpn h2 check-alpn h2')
+  if (proxy !== null) options.push(proxy === 'v2' ? 'send-proxy-v2' : 'send-proxy')
+  return options.map(option => ` ${option}`).join('')
+}
+
+/** Sorts servers, so that the order in which they joined does not change the file. */
+function sorted(servers: readonly TemplateServer[]): TemplateServer[] {
+  const key = (server: TemplateServer) => `${server.pool}\0${server.name}\0${formatAddress(server)}`
+  return [...servers].sort((a, b) => (key(a) < key(b) ? -1 : 1))
+}
+
+function addressesOf(
+  servers: readonly TemplateServer[],
+  staticServers?: StaticServers,
+): { host: string; ip: string; port: number }[] {
+  const unique = uniqueBy(servers, server => `${server.host} ${formatAddress(server)}`)
+  const taken = new Set<string>()
+  return unique.map(server => ({
+    host: uniqueName(server, taken, staticServers),
+    ip: server.ip,
+    port: server.port,
+  }))
+}
+
+/** Returns the host, with its port or a hash if that name is taken. Adds the name to `taken`. */
+function uniqueName(server: TemplateServer, taken: Set<string>, staticServers?: StaticServers): string {
+  const { host, port } = server
+  const isTaken = (name: string) => taken.has(name) || staticServers?.isTaken(name) === true
+  let name = isTaken(host) ? `${host}:${port}` : host
+  if (isTaken(name)) name = `${host}:${fnv1a(formatAddress(server))}`
+  while (isTaken(name)) name += '_' // other members can have all these names
+  taken.add(name)
+  return name
+}
+
+function namedServers(servers: readonly TemplateServer[], staticServers?: StaticServers): ServerData[] {
+  const taken = new Set(['muster_queue']) // the built-in templates have a server `muster_queue`
+  const ids = new Set(staticServers?.ids)
+  return servers.map(server => {
+    const unique = uniqueName(server, taken, staticServers)
+    // Consistent hashing places a server by its id, so the id must not depend on other servers.
+    let id = 1_000_000 + (fnv1a(unique) % 1_000_000_000)
+    while (ids.has(id)) id++
+    ids.add(id)
+    return serverData(unique, id, server)
+  })
+}
+
+function slotsData(
+  slots: readonly Slot[],
+  servers: readonly TemplateServer[],
+  config: BalancerConfig,
+  pool: PoolSettings,
+): ServerData[] {
+  const ids = hashes(pool) && config.sharesAddress ? idsByAddress(slots) : undefined
+  const firstId = firstSlotId(config, pool)
+  const byEndpoint = new Map(servers.map(server => [formatAddress(server), server]))
+  return slots.map(({ number, occupant }) => {
+    const server = occupant === undefined ? undefined : byEndpoint.get(occupant)
+    return serverData(`slot${number}`, ids?.get(number) ?? firstId + number, server ?? freeSlot(number))
+  })
+}
+
+/** The ids below this number are reserved for slots. No pool has so many. */
+const SLOT_IDS = 100_000
+/** HAProxy's consistent hashing uses only the lowest 20 bits of an id. */
+const HASHED_IDS = 2 ** 20
+
+/**
+ * If no server has the address in an entry of a stick table, HAProxy takes the server with the entry's id.
+ * So each balancer has ids of its own. Otherwise one server would get all clients of a server that has gone.
+ */
+function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
+  const first = 100 // id 99 belongs to the server where requests wait
+  if (stickTable(sticky).stickOn === null) return first
+  return first + HASHED_IDS + (fnv1a(node.name) % 20_000) * SLOT_IDS
+}
+
+/**
+ * Consistent hashing places a server by its id, and each balancer fills its slots in another order. With
+ * ids from the addresses, all balancers choose the same server. Only a reload changes an id, so a free
+ * slot keeps the last one.
+ * @returns the ids by the numbers of the slots that have had a server
+ */
+function idsByAddress(slots: readonly Slot[]): Map<number, number> {
+  const key = (slot: Slot) => `${slot.occupant === undefined ? 'free' : ''} ${slot.lastOccupant}`
+  const used = slots.filter(slot => slot.lastOccupant !== undefined)
+  const slotsById = new Map<number, number>()
+  for (const { number, lastOccupant = '' } of used.sort((a, b) => (key(a) < key(b) ? -1 : 1))) {
+    let id = SLOT_IDS + (fnv1a(lastOccupant) % (HASHED_IDS - 2 * SLOT_IDS))
+    while (slotsById.has(id)) id++
+    slotsById.set(id, number)
+  }
+  return new Map([...slotsById].map(([id, number]) => [number, id]))
+}
+
+/** Cookies are made from addresses, so each free slot has its own unused address (RFC 5737). */
+function freeSlot(number: number): ServerOrFreeSlot {
+  const ip = `192.0.2.${1 + (number % 250)}`
+  const port = 1 + Math.floor(number / 250)
+  return { name: '', host: '', ip, port, weight: 1, targetState: 'maint' }
+}
+
+type ServerOrFreeSlot = Omit<TemplateServer, 'pool' | 'state'>
+
+function serverData(name: string, id: number, server: ServerOrFreeSlot) {
+  return {
+    server: name,
+    id,
+    member: server.name,
+    host: server.host,
+    ip: server.ip,
+    port: server.port,
+    address: formatAddress(server),
+    weight: server.targetState === 'drain' ? 0 : server.weight,
+    disabled: server.targetState === 'maint',
+    draining: server.targetState === 'drain',
+    /** ` disabled`, or empty. Quicker than an `{{#if}}` on each line. */
+    disabledOption: server.targetState === 'maint' ? ' disabled' : '',
+    /** For example ` # web-2`, or empty for a free slot, and for a server that the next agent must not take over. */
+    comment: server.name === '' || server.targetState === 'maint' ? '' : ` # ${server.name}`,
+  }
+}
+
+function uniqueBy<T>(items: readonly T[], keyOf: (item: T) => string): T[] {
+  return [...groupBy(items, keyOf).values()].flatMap(group => group.slice(0, 1))
+}

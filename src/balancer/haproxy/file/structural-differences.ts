@@ -1,0 +1,114 @@
+import { formatCount } from '../../../base/tools/index.ts'
+import type { Section, ServerLine, Structure } from './config-structure.ts'
+
+/** Describes differences that need a reload. If there are none, commands are enough. */
+export function structuralDifferences(running: Structure, wanted: Structure): string[] {
+  if (running === wanted) return []
+  const before = new Map(running.map(section => [section.title, section]))
+  const after = new Map(wanted.map(section => [section.title, section]))
+  const reasons: string[] = []
+  for (const title of before.keys()) if (!after.has(title)) reasons.push(`${title}: removed`)
+  const hasSameSections = before.size === after.size && reasons.length === 0
+  if (hasSameSections && [...before.keys()].join('\n') !== [...after.keys()].join('\n'))
+    reasons.push('order of sections changed') // `defaults` apply to the sections below them
+  for (const [title, now] of after) {
+    const old = before.get(title)
+    if (old === undefined) reasons.push(`${title}: new`)
+    else reasons.push(...lineDifferences(title, old, now), ...serverDifferences(title, old, now))
+  }
+  return reasons
+}
+
+function lineDifferences(title: string, old: Section, now: Section): string[] {
+  // A command can change the key of dynamic cookies, but cannot add or remove it.
+  const haveKeys = old.cookieKey !== undefined && now.cookieKey !== undefined
+  const before = haveKeys ? withoutKeyValue(old) : old.lines
+  const after = haveKeys ? withoutKeyValue(now) : now.lines
+  if (before.join('\n') === after.join('\n')) return []
+  const names = changedNames(
+    before.filter(line => !after.includes(line)),
+    after.filter(line => !before.includes(line)),
+  )
+  return [`${title}: ${names.slice(0, 5).join(', ') || 'order of lines'} changed`]
+}
+
+function withoutKeyValue({ lines, cookieKey }: Section): string[] {
+  return lines.map(line => (line === `dynamic-cookie-key ${cookieKey}` ? 'dynamic-cookie-key' : line))
+}
+
+function serverDifferences(title: string, old: Section, now: Section): string[] {
+  const isSame = (line: ServerLine, i: number) =>
+    old.servers[i]?.name === line.name && !needsReload(old.servers[i], line)
+  if (old.servers.length === now.servers.length && now.servers.every(isSame)) return []
+  const before = new Map(old.servers.map(line => [line.name, line]))
+  const names = new Set(now.servers.map(line => line.name))
+  const added = now.servers.filter(line => !before.has(line.name)).length
+  const removed = old.servers.filter(line => !names.has(line.name)).length
+  const reasons: string[] = []
+  if (added > 0) reasons.push(`${title}: ${formatCount(added, 'server line')} added`)
+  if (removed > 0) reasons.push(`${title}: ${formatCount(removed, 'server line')} removed`)
+  const changed = now.servers.find(line => {
+    const other = before.get(line.name)
+    return other !== undefined && needsReload(other, line)
+  })
+  if (changed !== undefined) reasons.push(`${title}: settings of server ${changed.name} changed`)
+  if (added + removed === 0 && now.servers.some((line, i) => line.name !== old.servers[i]?.name))
+    reasons.push(`${title}: order of servers changed`) // some `balance` algorithms depend on it
+  return reasons
+}
+
+/** HAProxy's commands can change an IP address or a `maxconn`, but not add or remove it. */
+function needsReload(a: ServerLine, b: ServerLine): boolean {
+  const isSet = (value: string | number | undefined) => value !== undefined
+  return a.rest !== b.rest || isSet(a.ip) !== isSet(b.ip) || isSet(a.maxconn) !== isSet(b.maxconn)
+}
+
+/** Lines with these keywords can have many settings: `default-server fall 3 rise 2`. */
+const SETTING_LISTS = new Set(['default-server', 'stick-table'])
+
+/** Names the changed lines, for example `timeout server` and `default-server fall 3 → 2`. */
+function changedNames(removed: readonly string[], added: readonly string[]): string[] {
+  const unmatched = [...removed]
+  const names = added.map(line => {
+    const isList = SETTING_LISTS.has(keywordOf(line))
+    const before = isList
+      ? unmatched.find(other => firstTwoWords(other) === firstTwoWords(line))
+      : undefined
+    if (before === undefined) return nameOf(line)
+    unmatched.splice(unmatched.indexOf(before), 1)
+    return changeOf(before, line)
+  })
+  return [...new Set([...names, ...unmatched.map(nameOf)])]
+}
+
+/** Returns for example `timeout server`, or `default-server` for a line with several settings. */
+function nameOf(line: string): string {
+  const hasSeveralSettings = SETTING_LISTS.has(keywordOf(line)) && wordsOf(line).length > 3
+  return hasSeveralSettings ? keywordOf(line) : firstTwoWords(line)
+}
+
+/** Returns `default-server fall 3 → 2` if only values have changed, else `default-server`. */
+function changeOf(before: string, after: string): string {
+  const old = wordsOf(before)
+  const now = wordsOf(after)
+  const positions = now.flatMap((word, i) => (word === old[i] ? [] : [i])) // of changed words
+  // A changed word is a value if its neighbours have not changed.
+  const areValues = positions.every(
+    i => i > 1 && now[i - 1] === old[i - 1] && now[i + 1] === old[i + 1],
+  )
+  if (old.length !== now.length || positions.length === 0 || !areValues) return keywordOf(after)
+  return [keywordOf(after), ...positions.map(i => `${now[i - 1]} ${old[i]} → ${now[i]}`)].join(' ')
+}
+
+function keywordOf(line: string): string {
+  return wordsOf(line)[0] ?? ''
+}
+
+function firstTwoWords(line: string): string {
+  return wordsOf(line).slice(0, 2).join(' ')
+}
+
+/** Splits a line into words, without the text that `parseStructure` adds after ` # `. */
+function wordsOf(line: string): string[] {
+  return (line.split(' # ', 1)[0] ?? '').split(' ')
+}

@@ -1,0 +1,271 @@
+import { formatAddress, messageOf } from '../../../base/tools/index.ts'
+import type { BalancerConfig } from '../config/config.ts'
+import { TemplateError } from '../config/errors.ts'
+import { bindStatus, parseStructure } from './config-structure.ts'
+import { type TemplateData, templateData } from './data.ts'
+
+/** Renders HAProxy's file from a compiled template. @throws TemplateError if Handlebars fails */
+export interface Render {
+  (data: TemplateData): string
+  /** True if the template has only numbered server lines (slots) for members. */
+  readonly usesSlots?: boolean
+  /** True if the template has no block over a list of members. */
+  readonly hasNoPlaceForMembers?: boolean
+  /** Finds the line of a server such as `web/app-1`. @returns for example `haproxy.cfg.hbs:12` */
+  readonly placeOf?: (server: string) => string
+}
+
+/**
+ * Compiles a Handlebars template. Handlebars is loaded only here, so that an agent without a
+ * balancer does not need it.
+ * @param source may begin with a byte order mark, which is removed because HAProxy refuses it
+ * @param path for error messages
+ * @param config the template can also use the values in `config.data`
+ * @throws TemplateError with file and line, if the template is invalid or uses an unknown name
+ */
+export async function compileTemplate(
+  source: string,
+  path: string,
+  config: BalancerConfig,
+): Promise<Render> {
+  const { tree, template } = await parseTemplate(source.replace(/^\uFEFF/, ''), path)
+  checkBlock(tree, [namesIn(exampleData(config))], path)
+  const render = (data: TemplateData) => {
+    const rendered = callHandlebars(path, () => template(data))
+    // HAProxy refuses a last line without a line end.
+    return rendered.endsWith('\n') ? rendered : `${rendered}\n`
+  }
+  const usesSlots = hasBlockOver(tree, ['slots']) && !hasBlockOver(tree, ['servers', 'addresses'])
+  const hasNoPlaceForMembers = !hasBlockOver(tree, ['slots', 'servers', 'addresses', 'members'])
+  const placeOf = (server: string) => placeIn(source, path, server)
+  return Object.assign(render, { usesSlots, hasNoPlaceForMembers, placeOf })
+}
+
+/** Returns only the path if a helper makes the server's line. */
+function placeIn(source: string, path: string, server: string): string {
+  let backend = ''
+  const index = source.split('\n').findIndex(line => {
+    const [keyword, name = ''] = line.trim().split(/\s+/)
+    if (keyword === 'backend' || keyword === 'listen') backend = name
+    return keyword === 'server' && `${backend}/${name}` === server
+  })
+  return index === -1 ? path : `${path}:${index + 1}`
+}
+
+interface ParsedTemplate {
+  readonly text: string
+  readonly tree: Node
+  readonly template: (data: TemplateData) => string
+}
+
+/**
+ * The template that was parsed last. Each `muster why`, `plan` and `apply` loads the template again, and Handlebars needs
+ * 30 to 60 ms for a built-in one.
+ */
+let lastParsed: ParsedTemplate | undefined
+
+async function parseTemplate(text: string, path: string): Promise<ParsedTemplate> {
+  if (lastParsed?.text === text) return lastParsed
+  const handlebars = (await import('handlebars')).default.create()
+  refuseGoTemplate(text, path)
+  // Not `parse`, which removes white space: `compile` does that. It changes the tree, so it gets a copy.
+  const tree = callHandlebars(path, () => handlebars.parseWithoutProcessing(text))
+  const options = { noEscape: true, knownHelpersOnly: true }
+  const template = handlebars.compile<TemplateData>(structuredClone(tree), options)
+  lastParsed = { text, tree: tree as unknown as Node, template }
+  return lastParsed
+}
+
+/** Text that only templates of consul-template have, such as `{{range service "web"}}`. */
+const GO_SYNTAX = /\{\{-?\s*(?:range\s|end\s*-?\}\}|\.[A-Z])/
+
+/** Explains the mistake in words. Handlebars would only name the tokens that it expects. */
+function refuseGoTemplate(text: string, path: string): void {
+  const found = GO_SYNTAX.exec(text)
+  if (found === null) return
+  const line = text.slice(0, found.index).split('\n').length
+  throw new TemplateError(
+    `${path}:${line}: this is a Go template, as for consul-template. Muster's templates are Handlebars: ` +
+      '{{#each addresses}} server {{host}} {{ip}}:{{port}} check {{/each}}. For all names: muster template --data',
+  )
+}
+
+function callHandlebars<T>(path: string, call: () => T): T {
+  try {
+    return call()
+  } catch (thrown) {
+    throw new TemplateError(`${path}: ${messageOf(thrown)}`, { cause: thrown })
+  }
+}
+
+function hasBlockOver(node: Node | undefined, lists: readonly string[]): boolean {
+  if (node === undefined) return false
+  // The name in `{{#each ../slots}}` or `{{#slots}}` is `slots`.
+  const names = [...(node.params ?? []), node.path].map(part => part?.parts?.at(-1) ?? '')
+  if (node.type === 'BlockStatement' && names.some(name => lists.includes(name))) return true
+  const inner = [...(node.body ?? []), node.program, node.inverse]
+  return inner.some(child => hasBlockOver(child, lists))
+}
+
+/**
+ * Makes a template throw a TemplateError if the rendered file has no `bind` line, or if its `.if`
+ * conditions could skip them all. HAProxy accepts such a file, but maybe no client can connect.
+ */
+export function requireBindLine(render: Render, path: string): Render {
+  const checkedRender = (data: TemplateData) => {
+    const text = render(data)
+    const structure = parseStructure(text)
+    const status = structure.length === 0 ? 'empty' : bindStatus(structure)
+    if (status === 'always') return text
+    throw new TemplateError(`${path}: ${NO_BIND_LINE[status]}, so no client could connect`)
+  }
+  return Object.assign(checkedRender, render) // copies only the properties
+}
+
+const NO_BIND_LINE = {
+  empty: 'it renders nothing',
+  never: 'it renders no frontend with a bind line',
+  conditional: 'all bind lines depend on conditions (.if) that may be false',
+} as const
+
+/** The used fields of Handlebars' syntax tree. */
+interface Node {
+  readonly type: string
+  readonly loc?: { readonly start: { readonly line: number } }
+  readonly body?: readonly Node[]
+  readonly path?: Node
+  readonly params?: readonly Node[]
+  readonly hash?: { readonly pairs: readonly { readonly value: Node }[] }
+  readonly program?: Node
+  readonly inverse?: Node
+  readonly blockParams?: readonly string[]
+  readonly data?: boolean
+  readonly depth?: number
+  readonly parts?: readonly string[]
+  readonly original?: string
+}
+
+/** The keys of a value. `none`: it is a text or a number. `any`: every name is accepted. */
+type Names = NameTree | 'none' | 'any'
+
+interface NameTree {
+  readonly [name: string]: Names
+}
+
+/** The key for the names in the items of a list. No template can use this key. */
+const ITEM = '[]'
+
+/** Returns data with every name that a template can use. Each pool has one server. */
+export function exampleData(config: BalancerConfig): TemplateData {
+  const member = {
+    name: 'example',
+    host: 'example',
+    ip: '192.0.2.1',
+    weight: 1,
+    state: 'plain',
+  } as const
+  const servers = Object.entries(config.pools).map(
+    ([pool, { port }]) => ({ ...member, port, pool, targetState: 'ready' }) as const,
+  )
+  const slots = new Map(
+    servers.map(server => [server.pool, [{ number: 1, occupant: formatAddress(server) }]]),
+  )
+  return templateData(config, servers, slots, config.max_connections ?? 10_000)
+}
+
+function namesIn(value: unknown): Names {
+  if (typeof value !== 'object' || value === null) return 'none'
+  if (Array.isArray(value)) return { [ITEM]: allNames(value.map(namesIn)) }
+  const names: Record<string, Names> = {}
+  for (const [name, inner] of Object.entries(value))
+    names[name] = name === 'settings' ? settingsNames(inner) : namesIn(inner)
+  return names
+}
+
+/** Accepts every name inside a setting: it may be a map in one pool, and null in another. */
+function settingsNames(settings: unknown): Names {
+  return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
+}
+
+/** Merges the names of all items: a loop may use names that only some items have. */
+function allNames(names: readonly Names[]): Names {
+  if (names.length === 0 || names.includes('any')) return 'any'
+  const maps = names.filter(inner => inner !== 'none')
+  return maps.length === 0 ? 'none' : Object.assign({}, ...maps)
+}
+
+const BLOCK_HELPERS = new Set(['each', 'if', 'unless', 'with'])
+const LOOP_VARIABLES = new Set(['index', 'key', 'first', 'last'])
+
+/** @param scopes the names at each nesting level, innermost last */
+function checkBlock(block: Node | undefined, scopes: readonly Names[], path: string): void {
+  for (const node of block?.body ?? []) checkStatement(node, scopes, path)
+}
+
+function checkStatement(node: Node, scopes: readonly Names[], path: string): void {
+  if (node.type === 'ContentStatement' || node.type === 'CommentStatement') return
+  const name = node.path?.original ?? ''
+  const [param, ...others] = node.params ?? []
+  if (node.type === 'MustacheStatement') {
+    // Only helpers have parameters, and all available helpers begin a block.
+    if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
+      throw errorAt(node, path, `there is no helper ${name}`)
+    if (node.path !== undefined) findNames(node.path, scopes, path)
+    return
+  }
+  if (node.type !== 'BlockStatement')
+    throw errorAt(node, path, 'partials and decorators are not available')
+  if ((node.program?.blockParams ?? []).length > 0)
+    throw errorAt(node, path, 'block parameters (as |…|) are not available')
+  const isHelper = BLOCK_HELPERS.has(name) // otherwise a name in the data, such as {{#pools}}
+  if (node.path === undefined || (!isHelper && param !== undefined))
+    throw errorAt(node, path, `there is no helper ${name}`)
+  if (isHelper && (param === undefined || others.length > 0))
+    throw errorAt(node, path, `#${name} takes one name`)
+  const names = findNames(param ?? node.path, scopes, path)
+  const isCondition = name === 'if' || name === 'unless'
+  const isLoop = name === 'each' || isList(names) // {{#pools}} is a loop, too
+  const innerScopes = isCondition ? scopes : [...scopes, isLoop ? itemNames(names) : names]
+  checkBlock(node.program, innerScopes, path)
+  checkBlock(node.inverse, scopes, path) // `{{else}}`
+}
+
+/** Returns the keys of the named value. @throws TemplateError if the data has no such value */
+function findNames(node: Node, scopes: readonly Names[], path: string): Names {
+  if (node.type !== 'PathExpression') return 'none' // a text or number in the template
+  const parts = [...(node.parts ?? [])]
+  let names = scopes[scopes.length - 1 - (node.depth ?? 0)]
+  if (node.data === true) {
+    const variable = parts.shift() ?? '' // the name after `@`, for example in `@index`
+    if (LOOP_VARIABLES.has(variable)) return 'none'
+    names = variable === 'root' ? scopes[0] : undefined
+  }
+  for (const part of parts) {
+    if (names === 'any') return names
+    const tree: NameTree = typeof names === 'object' ? names : {}
+    if (!Object.hasOwn(tree, part)) throw unknownName(node, path, Object.keys(tree))
+    names = tree[part]
+  }
+  if (names === undefined) throw unknownName(node, path, [])
+  return names
+}
+
+function unknownName(node: Node, path: string, names: readonly string[]): TemplateError {
+  const known = names.filter(name => name !== ITEM)
+  const hint = known.length > 0 ? `; there is ${known.join(', ')}` : ''
+  return errorAt(node, path, `the data has no ${node.original ?? 'such name'} here${hint}`)
+}
+
+function errorAt(node: Node, path: string, message: string): TemplateError {
+  return new TemplateError(`${path}:${node.loc?.start.line ?? 0}: ${message}`)
+}
+
+function isList(names: Names): names is NameTree {
+  return typeof names === 'object' && Object.hasOwn(names, ITEM)
+}
+
+/** Returns the names that a template can use inside an `#each` over a list or a map. */
+function itemNames(names: Names): Names {
+  if (typeof names === 'string') return names
+  return isList(names) ? (names[ITEM] ?? 'none') : allNames(Object.values(names))
+}

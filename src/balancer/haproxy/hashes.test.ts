@@ -1,0 +1,52 @@
+/** Two real HAProxys whose slots were filled in different orders choose the same servers. */
+// @module-tag system
+import { afterEach, expect, test } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
+import { endAll } from '../../../test/support/drivers/haproxy-rig.ts'
+import { curl, serversWith, siteWith } from '../../../test/support/drivers/site.ts'
+
+afterEach(endAll)
+
+const pools = { web: { balance: 'uri' } }
+
+function startServers() {
+  return serversWith(4, ({ socket }, response) => response.end(`${socket.localAddress} `))
+}
+
+async function choicesOf({ http }: { http: string }): Promise<string[]> {
+  return (await curl(`${http}/[1-60]`)).trim().split(' ')
+}
+
+test('balancers that share an address hash alike, and a leave moves only the clients of that server', async () => {
+  const servers = await startServers()
+  const first = await siteWith(servers, { pools }, true)
+  const second = await siteWith(servers.slice(2), { pools }, true)
+  await second.setServers(servers)
+  const choices = await choicesOf(first)
+  expect(new Set(choices).size).toBeGreaterThan(1)
+  await until(async () => (await choicesOf(second)).join() === choices.join()) // after its next reload
+  await second.balancer.whenIdle()
+
+  const { reloads } = second.balancer.status()
+  const gone = choices[0]
+  const members = new Map(
+    servers.map(({ name, ip }) => [name, ip === gone ? 'left' : 'alive'] as const),
+  )
+  second.balancer.setServers(
+    servers.filter(({ ip }) => ip !== gone),
+    { members },
+  )
+  await until(async () => !(await choicesOf(second)).includes(gone ?? ''))
+  const after = await choicesOf(second)
+  expect(after.filter((ip, i) => ip !== choices[i] && choices[i] !== gone)).toEqual([])
+  expect(second.balancer.status().reloads).toBe(reloads)
+})
+
+test('a server of a pool that hashes gets another weight without a reload', async () => {
+  const servers = await startServers()
+  const site = await siteWith(servers, { pools })
+  const heavy = servers[0]?.ip
+  await site.setServers(servers.map(server => ({ ...server, weight: server.ip === heavy ? 100 : 1 })))
+  await until(async () => (await choicesOf(site)).filter(ip => ip === heavy).length > 40)
+  expect(site.balancer.status()).toMatchObject({ reloads: 0, problem: undefined })
+})

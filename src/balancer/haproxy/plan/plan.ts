@@ -1,0 +1,266 @@
+import { formatAddress } from '../../../base/tools/index.ts'
+import { attachmentChanges, type Attachments } from '../file/attachments.ts'
+import {
+  backendOf,
+  cookieKeys,
+  type ServerLine,
+  serverLines,
+  type Structure,
+} from '../file/config-structure.ts'
+import { structuralDifferences } from '../file/structural-differences.ts'
+import type { Admin, ObservedServer } from '../../pool/index.ts'
+import type { Command } from '../runtime/commands.ts'
+
+/** A server as HAProxy has it at one moment. */
+export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'> & {
+  /** Undefined if it is the same as in the loaded configuration. */
+  readonly maxconn?: number | undefined
+  /** True if the server's checks pass. */
+  readonly isUp?: boolean
+}
+
+/** The wanted state of a server. Undefined fields stay as they are. */
+export interface ServerTarget {
+  readonly ip: string | undefined
+  readonly port: number | undefined
+  readonly weight: number | undefined
+  readonly maxconn: number | undefined
+  /**
+   * Undefined if the server copies another server's state (`track`), or if the user wrote its
+   * line.
+   */
+  readonly admin: Admin | undefined
+  /**
+   * When the server leaves maintenance, it counts as down until it passes a check. A user's server
+   * also does so when it is no longer drained.
+   */
+  readonly startsDown?: boolean
+  /** The owner of the server's line in the file. Undefined for a free slot. */
+  readonly owner?: 'muster' | 'user'
+  /** The server's line is under a condition (`.if`), so HAProxy may not have the server. */
+  readonly isConditional?: boolean
+}
+
+/** The state of a running HAProxy. */
+export interface Running {
+  /** The configuration that the worker has loaded. */
+  readonly loaded: Structure
+  /** By `backend/server`. */
+  readonly servers: ReadonlyMap<string, LiveServer>
+  /** The content of maps, ACLs and certificates. */
+  readonly attachments?: Attachments
+  /** False if the socket takes only commands of one line, and thus no certificates. */
+  readonly takesPayload?: boolean
+}
+
+export interface Wanted {
+  readonly config: Structure
+  /** By `backend/server`. */
+  readonly servers: ReadonlyMap<string, ServerTarget>
+  readonly attachments?: Attachments
+}
+
+/**
+ * The smallest change: commands for HAProxy's socket, and a reload if they are not enough.
+ * - `out`: sent first, before a reload. These commands take servers out of traffic
+ * - `after`: sent after `out` and, if necessary, a reload
+ */
+export type Plan =
+  | { readonly kind: 'nothing' }
+  | { readonly kind: 'runtime'; readonly out: readonly Command[]; readonly after: readonly Command[] }
+  | ReloadPlan
+
+export interface ReloadPlan {
+  readonly kind: 'reload'
+  readonly reasons: readonly string[]
+  readonly out: readonly Command[]
+  readonly after: readonly Command[]
+}
+
+/** Maximum number of changed server lines in the reasons for a reload. */
+const LINE_REASONS_MAX = 5
+
+/** Finds the smallest change from `running` to `wanted`. `reloadReasons` force a reload. */
+export function plan(running: Running, wanted: Wanted, reloadReasons: readonly string[] = []): Plan {
+  const { attachments = new Map(), takesPayload } = running
+  const attached = attachmentChanges(attachments, wanted.attachments ?? new Map(), takesPayload)
+  const reasons = [
+    ...reloadReasons,
+    ...structuralDifferences(running.loaded, wanted.config),
+    ...lineReasons(running.loaded, wanted),
+    ...attached.reasons,
+  ]
+  const phases: Phases = { out: [], settings: [], states: [] }
+  const loadedMaxconn = (server: string) => serverLines(running.loaded).get(server)?.maxconn
+  for (const [server, target] of wanted.servers) {
+    const live = running.servers.get(server)
+    if (live !== undefined && target.maxconn === undefined) planServer(server, live, target, phases)
+    else if (live !== undefined)
+      planServer(server, { ...live, maxconn: live.maxconn ?? loadedMaxconn(server) }, target, phases)
+    else if (target.isConditional !== true && reasons.length === 0)
+      reasons.push(`server ${server}: in the file, unknown to HAProxy`)
+  }
+  const { out, settings, states } = phases
+  if (reasons.length > 0) {
+    const renamed = renamedServers(running, wanted)
+    const outNow = out.filter(command => !('server' in command && renamed.has(command.server)))
+    return { kind: 'reload', reasons, out: outNow, after: afterReload(running, wanted) }
+  }
+  const keyCommands = cookieKeyChanges(running.loaded, wanted.config)
+  const after = [...attached.commands, ...keyCommands, ...settings, ...states]
+  if (out.length + after.length === 0) return { kind: 'nothing' }
+  return { kind: 'runtime', out, after }
+}
+
+/**
+ * Finds the servers that get another name by a reload, for example because their member now has a
+ * second server. They keep their traffic until the reload.
+ */
+export function renamedServers({ servers }: Running, wanted: Wanted): ReadonlySet<string> {
+  const isNew = ([server, { admin = 'ready' }]: [string, ServerTarget]) =>
+    admin === 'ready' && !servers.has(server)
+  const endpoints = new Set([...wanted.servers].filter(isNew).map(entry => endpointKey(...entry)))
+  const isRenamed = ([server, live]: [string, LiveServer]) => endpoints.has(endpointKey(server, live))
+  return new Set([...servers].filter(isRenamed).map(([server]) => server))
+}
+
+/** Describes changed server lines that only a reload can put in force. */
+function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
+  if (loaded === config) return []
+  const reasons: string[] = []
+  const before = serverLines(loaded)
+  for (const [server, line] of serverLines(config)) {
+    const old = before.get(server)
+    const owner = servers.get(server)?.owner
+    if (old === undefined || old === line || owner === undefined) continue
+    const setting = changedSetting(old, line, owner)
+    if (setting !== undefined) reasons.push(`server ${server}: ${setting} changed`)
+    if (reasons.length === LINE_REASONS_MAX) break
+  }
+  return reasons
+}
+
+/** Returns the name of a changed setting that only a reload can put in force. */
+function changedSetting(
+  old: ServerLine,
+  line: ServerLine,
+  owner: 'muster' | 'user',
+): string | undefined {
+  const isWeightRemoved = old.weight !== undefined && line.weight === undefined
+  if (owner === 'muster') return isWeightRemoved ? 'weight' : undefined // no command removes a weight
+  // For a user's server, a changed `disabled` needs a reload. So does a changed weight if the
+  // server has an `agent-check`.
+  if (old.disabled !== line.disabled) return 'disabled'
+  const isWeightAdded = old.weight === undefined && line.weight !== undefined
+  const isAgentWeightChanged = line.agentChecked && old.weight !== line.weight
+  return isWeightRemoved || isWeightAdded || isAgentWeightChanged ? 'weight' : undefined
+}
+
+/** Returns commands for changed keys of dynamic cookies. New and removed keys need a reload. */
+function cookieKeyChanges(loaded: Structure, wanted: Structure): Command[] {
+  const before = cookieKeys(loaded)
+  return [...cookieKeys(wanted)]
+    .filter(([backend, key]) => before.has(backend) && before.get(backend) !== key)
+    .map(([backend, key]) => ({ kind: 'cookie-key', backend, key }))
+}
+
+/**
+ * Finds the servers that are down and need `disabled` in the file. Otherwise a new worker assumes
+ * that they are up, and `leastconn` even prefers them, because they have no connections. After
+ * the reload, Muster enables these servers and marks them as down. Backends in which no other
+ * server is up are left out.
+ * @returns for example `web/slot1`, in the order of the file
+ */
+export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
+  const down = downServers(running, wanted)
+  if (down.size === 0) return []
+  const upEndpoints = endpointsOf(running, ({ isUp }) => isUp !== false)
+  const servingBackends = new Set<string>()
+  for (const [server, line] of serverLines(wanted.config)) {
+    const shouldServe = !line.disabled && (wanted.servers.get(server)?.admin ?? 'ready') === 'ready'
+    if (shouldServe && !down.has(server) && upEndpoints.has(endpointKey(server, line)))
+      servingBackends.add(backendOf(server))
+  }
+  const musterEnables = (server: string) => {
+    const target = wanted.servers.get(server)
+    return target?.admin === 'ready' && target.owner !== 'user'
+  }
+  return [...down].filter(server => musterEnables(server) && servingBackends.has(backendOf(server)))
+}
+
+/** Finds servers that should take traffic, but must pass a health check first. */
+function downServers(running: Running, wanted: Wanted): Set<string> {
+  const down = new Set<string>()
+  const downEndpoints = endpointsOf(running, ({ isUp }) => isUp === false)
+  for (const [server, line] of serverLines(wanted.config)) {
+    const target = wanted.servers.get(server)
+    if (target === undefined || line.disabled || line.track !== undefined || !line.checked) continue
+    if ((target.admin ?? 'ready') !== 'ready') continue
+    const isDown = downEndpoints.size > 0 && downEndpoints.has(endpointKey(server, line))
+    if (target.startsDown === true || isDown) down.add(server)
+  }
+  return down
+}
+
+/** Lists the commands for a new worker that has just loaded the file. */
+function afterReload(running: Running, wanted: Wanted): Command[] {
+  const phases: Phases = { out: [], settings: [], states: [] }
+  const healthCommands: Command[] = []
+  const down = downServers(running, wanted)
+  const disabledByMuster = new Set(serversToDisableInFile(running, wanted)) // because they are down
+  for (const [server, line] of serverLines(wanted.config)) {
+    const target = wanted.servers.get(server)
+    const { ip, port, weight = 1, maxconn } = line
+    if (target === undefined || ip === undefined || port === undefined) continue
+    const isDisabledByMuster = disabledByMuster.has(server)
+    const admin = isDisabledByMuster || line.disabled ? 'maint' : 'ready'
+    const live = { ip, port, weight, maxconn, admin } as const
+    planServer(server, live, isDisabledByMuster ? { ...target, startsDown: true } : target, phases)
+    if (down.has(server) && !isDisabledByMuster) healthCommands.push({ kind: 'health-down', server })
+  }
+  return [...phases.out, ...phases.settings, ...phases.states, ...healthCommands]
+}
+
+/** Lists servers as `web 10.0.0.2:3000`, not by name: a new template may change the names. */
+function endpointsOf({ servers }: Running, matches: (server: LiveServer) => boolean): Set<string> {
+  const endpoints = new Set<string>()
+  for (const [server, live] of servers)
+    if (live.admin === 'ready' && matches(live)) endpoints.add(endpointKey(server, live))
+  return endpoints
+}
+
+function endpointKey(server: string, { ip = '', port = 0 }: Pick<ServerTarget, 'ip' | 'port'>): string {
+  return `${backendOf(server)} ${formatAddress({ ip, port })}`
+}
+
+/** Commands in the order in which they are sent. `out` takes servers out of traffic. */
+interface Phases {
+  readonly out: Command[]
+  /** Addresses, weights and connection limits. */
+  readonly settings: Command[]
+  readonly states: Command[]
+}
+
+/**
+ * Adds the commands for one server. Members' servers change their address only in maintenance,
+ * because a change under traffic makes HAProxy answer 503 (issue 825 of kubernetes-ingress).
+ */
+function planServer(server: string, live: LiveServer, target: ServerTarget, phases: Phases): void {
+  const { ip, port, weight, maxconn, admin, startsDown, owner } = target
+  const isMoved = ip !== undefined && port !== undefined && (live.ip !== ip || live.port !== port)
+  const entersMaintenance = isMoved && admin !== undefined && live.admin !== 'maint'
+  if (entersMaintenance) phases.out.push({ kind: 'state', server, to: 'maint' })
+  const from = entersMaintenance ? 'maint' : live.admin
+  if (admin !== undefined && admin !== from) {
+    const takesOut = admin === 'maint' || (admin === 'drain' && from === 'ready')
+    const phase = takesOut ? phases.out : phases.states
+    phase.push({ kind: 'state', server, to: admin })
+    if (admin === 'ready' && (from === 'maint' || owner === 'user') && startsDown === true)
+      phases.states.push({ kind: 'health-down', server })
+  }
+  if (isMoved) phases.settings.push({ kind: 'addr', server, ip, port })
+  if (weight !== undefined && weight !== live.weight)
+    phases.settings.push({ kind: 'weight', server, to: weight })
+  if (maxconn !== undefined && live.maxconn !== undefined && maxconn !== live.maxconn)
+    phases.settings.push({ kind: 'maxconn', server, to: maxconn })
+}

@@ -1,0 +1,126 @@
+import { formatAddress, groupBy } from '../../../base/tools/index.ts'
+import type { ObservedServer } from '../../pool/index.ts'
+import { parseServersState } from './commands.ts'
+import { statisticsByServer, sessionsOn } from './statistics.ts'
+
+/** HAProxy's unfinished requests to one address. */
+export interface RemainingRequests {
+  /** Number of running and waiting requests and tunnels. */
+  readonly sessions: number
+  /** The same number for each `backend/server` that has or had the address. */
+  readonly servers: ReadonlyMap<string, number>
+  /** The age of each request, in whole seconds as ms. It includes its connection's pause before it. Empty if unknown. */
+  readonly agesMs: readonly number[]
+  /** Time since the last request, ms. Undefined if there was none, or if unknown. */
+  readonly quietMs: number | undefined
+  /** A server with the address is ready, so new clients reach it. */
+  readonly isOpen: boolean
+  /** A server with the address is not in maintenance, so at least sticky clients reach it. */
+  readonly isReachable: boolean
+}
+
+/** Maps `ip:port` to servers that had the address before, and may still have its requests. */
+export type FormerServers = ReadonlyMap<string, readonly string[]>
+
+/** Returns the endpoints of members for a `backend/server` that has another port in HAProxy, or none. */
+export type EndpointsOf = (server: string) => readonly string[] | undefined
+
+export const NO_REQUESTS: RemainingRequests = {
+  sessions: 0,
+  servers: new Map(),
+  agesMs: [],
+  quietMs: undefined,
+  isOpen: false,
+  isReachable: false,
+}
+
+/**
+ * Counts the requests of one worker.
+ * @param texts answers to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
+ * @param former is used only for endpoints that no server in traffic has. The
+ * state and `quietMs` of former servers are ignored, because these servers may have another
+ * address now
+ * @returns the requests to each endpoint, by `ip:port`
+ */
+export function remainingRequests(
+  texts: { readonly states: string; readonly stat: string; readonly sess?: string },
+  endpoints: readonly string[],
+  former: FormerServers = new Map(),
+  endpointsOf?: EndpointsOf,
+): Map<string, RemainingRequests> {
+  const servers = [...parseServersState(texts.states)].flatMap(([server, state]) =>
+    (endpointsOf?.(server) ?? [formatAddress(state)]).map(endpoint => ({ server, state, endpoint })),
+  )
+  const byEndpoint = groupBy(servers, ({ endpoint }) => endpoint)
+  const statistics = statisticsByServer(texts.stat)
+  const ages = parseAges(texts.sess ?? '')
+  const requestsOn = (server: string, state?: ObservedServer): RemainingRequests => {
+    const sessions = sessionsOn(statistics.get(server))
+    return {
+      sessions,
+      servers: new Map([[server, sessions]]),
+      agesMs: ages.get(server) ?? [],
+      quietMs: state && statistics.get(server)?.traffic.quietMs,
+      isOpen: state?.admin === 'ready',
+      isReachable: state !== undefined && state.admin !== 'maint',
+    }
+  }
+  const counts = endpoints.map((endpoint): [string, RemainingRequests] => {
+    const current = (byEndpoint.get(endpoint) ?? []).map(({ server, state }) =>
+      requestsOn(server, state),
+    )
+    const sum = current.reduce(sumOf, NO_REQUESTS)
+    if (sum.isReachable) return [endpoint, sum]
+    const formerServers = (former.get(endpoint) ?? []).filter(server => !sum.servers.has(server))
+    return [endpoint, formerServers.map(server => requestsOn(server)).reduce(sumOf, sum)]
+  })
+  return new Map(counts)
+}
+
+export function sumOf(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
+  const servers = new Map(a.servers)
+  for (const [server, sessions] of b.servers) servers.set(server, sessions + (servers.get(server) ?? 0))
+  const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)
+  return {
+    sessions: a.sessions + b.sessions,
+    servers,
+    agesMs: [...a.agesMs, ...b.agesMs],
+    quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),
+    isOpen: a.isOpen || b.isOpen,
+    isReachable: a.isReachable || b.isReachable,
+  }
+}
+
+/** Reads `show sess`. @returns the ages of the sessions by `backend/server`, ms */
+export function parseAges(text: string): Map<string, number[]> {
+  const ages = new Map<string, number[]>()
+  for (const line of text.split('\n')) {
+    const [, backend, server, age = ''] =
+      /^0x[0-9a-f]+: .*? be=(\S+) srv=(\S+) .*?\bage=(\w{2,20})(?: |$)/.exec(line) ?? []
+    const ageMs = parseAge(age)
+    const key = `${backend}/${server}`
+    if (ageMs === undefined) continue
+    if (!ages.has(key)) ages.set(key, [])
+    ages.get(key)?.push(ageMs)
+  }
+  return ages
+}
+
+/** Reads `show sess`. @returns the age of each client's oldest session by `ip:port`, ms */
+export function parseClientAges(text: string): Map<string, number> {
+  const ages = new Map<string, number>()
+  for (const [, client = '', age = ''] of text.matchAll(
+    /^0x[0-9a-f]+: proto=tcpv[46] src=(\S+) .*?\bage=(\w+)/gm,
+  ))
+    ages.set(client, Math.max(ages.get(client) ?? 0, parseAge(age) ?? 0))
+  return ages
+}
+
+const UNIT_MS: Readonly<Record<string, number>> = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 }
+
+/** Reads an age as HAProxy writes it, for example `42s`, `1m3s` or `2d4h`. */
+function parseAge(text: string): number | undefined {
+  if (!/^(?:\d{1,6}[dhms]){1,4}$/.test(text)) return undefined
+  const parts = [...text.matchAll(/(\d+)([dhms])/g)]
+  return parts.reduce((sum, [, count, unit]) => sum + Number(count) * (UNIT_MS[unit ?? ''] ?? 0), 0)
+}

@@ -1,0 +1,126 @@
+/** The alerts of a balancer, and the sentences about its template and about changes by hand. */
+import {
+  type Advice,
+  type AlertTypes,
+  is,
+  say,
+  type Sentences,
+  UNWRITABLE_DISK,
+} from '../../base/tools/index.ts'
+import type { DriftReport, HaproxyProblem, MissingSetting } from './index.ts'
+
+/** Why HAProxy does not have the newest pools or configuration. */
+export interface BalancerProblem {
+  readonly code: 'template' | 'config-refused' | 'config-invalid' | 'disk' | 'balancer-problem'
+  readonly message: string
+}
+
+/** A fault of this balancer. */
+export type BalancerAlert =
+  | BalancerProblem
+  /** A server that only the template lists fails HAProxy's checks. */
+  | {
+      readonly code: 'template-server-down'
+      readonly pool: string
+      readonly server: string
+      readonly address: string
+    }
+  /** This balancer does not share its stick tables with these balancers. */
+  | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
+
+const INVALID_CONFIGURATION = {
+  topic: 'host',
+  level: 'error',
+  title: { prefix: 'The new configuration of', present: 'is invalid', past: 'was invalid' },
+  balancerNote: 'invalid configuration',
+  advice: ({ node }: { readonly node: string }): Advice => [
+    say`Correct the file on ${node}, then test it.`,
+    'muster plan',
+  ],
+} as const
+
+export const BALANCER_ALERTS: AlertTypes<BalancerAlert> = {
+  template: {
+    ...INVALID_CONFIGURATION,
+    sentence: ({ message }) =>
+      say`the template is invalid; the previous one stays in force: ${message}`,
+  },
+  'config-refused': {
+    ...INVALID_CONFIGURATION,
+    sentence: ({ message }) =>
+      say`HAProxy refuses the newest configuration; the previous one stays in force: ${message}`,
+  },
+  'config-invalid': {
+    ...INVALID_CONFIGURATION,
+    sentence: ({ message }) =>
+      say`the configuration was not applied; the previous one stays in force: ${message}`,
+  },
+  'balancer-problem': {
+    topic: 'server',
+    level: 'error',
+    sentence: ({ message }) => say`HAProxy cannot be updated: ${message}`,
+  },
+  disk: {
+    ...UNWRITABLE_DISK,
+    cause: ({ node, message }) => say`${node} cannot write files: ${message}`,
+    advice: ({ node }) => [say`Free some space on the disk of ${node}.`],
+    sentence: ({ message }) => say`HAProxy keeps running, but this node cannot write files: ${message}`,
+  },
+  'stick-tables-unshared': {
+    topic: 'member',
+    level: 'error',
+    sentence: ({ silent }) =>
+      say`this balancer does not share its stick tables with ${silent}, so sticky clients can get another server there. Open port 7947 (api.peer_port) between the balancers, and give all of them the same cluster.encrypt, cluster.balancer_key and sticky pools`,
+  },
+  'template-server-down': {
+    topic: 'server',
+    level: 'error',
+    subject: ({ server }) => server,
+    title: is('down'),
+    advice: () => ['Start it, or take its line out of the template.'],
+    sentence: ({ pool, server, address }) =>
+      say`${server} (${address}) fails HAProxy's health check, and gets no requests of pool ${pool}. Only the template lists it. If it is gone for good, remove its line, or add "disabled"`,
+  },
+}
+
+/** Explains what happens if the template lacks a setting. */
+export const SETTINGS: Sentences<MissingSetting, 'setting'> = {
+  'option redispatch 1': ({ setting }) =>
+    say`${setting} is missing: requests to a dead server are retried on the same server, so about a third of them fail or wait for seconds until checks notice`,
+  'retry-on conn-failure empty-response': ({ setting }) =>
+    say`${setting} is missing: if a server crashes, its running requests fail. Add http-request disable-l7-retry unless METH_GET with it, so that no POST runs twice`,
+  check: ({ setting, servers }) =>
+    say`${setting} is missing for ${servers}: a dead server gets requests until its member has failed and this agent cannot connect to the server`,
+  'option idle-close-on-response': ({ setting }) =>
+    say`${setting} is missing: each reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
+  'chroot {{settings.chroot}}': socketOutOfReach,
+  'user haproxy': socketOutOfReach,
+}
+
+/** Explains what Muster did about a change that somebody else made in HAProxy. */
+export const DRIFTS: Sentences<DriftReport, 'outcome'> = {
+  restored: 'restored',
+  kept: 'kept by balancer.drift: adopt, until somebody runs muster apply',
+  left: 'left alone for a while, because somebody changes it again and again; muster apply restores it',
+}
+
+const PROBLEMS: Readonly<Record<string, BalancerProblem['code']>> = {
+  BALANCER_TEMPLATE: 'template',
+  BALANCER_CONFIG_REFUSED: 'config-refused',
+  BALANCER_CONFIG: 'config-invalid',
+  CONFIG_INVALID: 'config-invalid',
+  BALANCER_UNWRITTEN: 'disk',
+  ENOSPC: 'disk',
+  EROFS: 'disk',
+  EDQUOT: 'disk',
+  EACCES: 'disk',
+}
+
+/** Finds the code for an error of the balancer. Unknown errors get `balancer-problem`. */
+export function toBalancerProblem({ code, message }: HaproxyProblem): BalancerProblem {
+  return { code: PROBLEMS[code] ?? 'balancer-problem', message }
+}
+
+function socketOutOfReach({ setting }: MissingSetting): string {
+  return say`${setting} is missing in the template's section global: requests do not wait while no server is up, because HAProxy cannot open the agent's socket`
+}

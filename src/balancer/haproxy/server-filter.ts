@@ -1,0 +1,35 @@
+import type { Log } from '../../base/tools/index.ts'
+import { refusalOf, type WantedServer } from '../pool/index.ts'
+
+const SERVERS_MAX = 20_000
+/** Maximum number of refused endpoints that are logged. */
+const WARNINGS_MAX = 1_000
+
+/** Keeps invalid servers away from HAProxy. Counts them, and logs the first one of each member. */
+export class ServerFilter {
+  /** The number of invalid servers since the start. */
+  refusedCount = 0
+  readonly #log: Log
+  /** The members whose refused endpoint has been logged. */
+  readonly #warned = new Set<string>()
+
+  constructor(log: Log) {
+    this.#log = log
+  }
+
+  valid(servers: readonly WantedServer[]): WantedServer[] {
+    return servers.slice(0, SERVERS_MAX).filter(server => this.#accept(server))
+  }
+
+  #accept(server: WantedServer): boolean {
+    const refusal = refusalOf(server)
+    if (refusal === undefined) return true
+    const { name } = server
+    this.refusedCount++
+    if (!this.#warned.has(name) && this.#warned.size < WARNINGS_MAX) {
+      this.#warned.add(name)
+      this.#log.warn({ member: JSON.stringify(name.slice(0, 128)), refusal }, 'endpoint refused')
+    }
+    return false
+  }
+}

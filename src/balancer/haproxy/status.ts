@@ -1,0 +1,195 @@
+/** The status of a balancer, and how it follows from the decisions and from HAProxy's file. Pure. */
+import { formatAddress } from '../../base/tools/index.ts'
+import { poolOfBackend } from './backends.ts'
+import type { BalancerConfig } from './config/config.ts'
+import type { DriftReport } from './apply/drift.ts'
+import { type RequestQueue, queuedPools } from './drivers/request-queue.ts'
+import type { OldWorker } from './drivers/haproxy-process.ts'
+import type { HaproxyControl } from './drivers/haproxy-control.ts'
+import type { HaproxyProblem } from './config/errors.ts'
+import { backendOf, serverLines } from './file/config-structure.ts'
+import { expectedAnswer, type MissingSetting, usesQueue } from './file/retries.ts'
+import {
+  type Detection,
+  type Liveness,
+  NO_SITE_POOL,
+  type Reason,
+  type Server,
+  type Source,
+} from '../pool/index.ts'
+import type { Reconciler } from './apply/reconciler.ts'
+
+export interface ServerStatus {
+  readonly name: string
+  readonly ip: string
+  readonly port: number
+  readonly weight: number
+  /** True if the server gets requests only while no other server is up. */
+  readonly isBackup?: boolean | undefined
+  readonly slot: string | undefined
+  /** `entering`: no probe has succeeded yet. `down`: should take traffic, but does not. */
+  readonly state: 'ready' | 'down' | 'entering' | 'drain' | 'maint'
+  readonly reason: Reason
+  /** How often checks have taken the server out of traffic since it came. */
+  readonly downs: number
+  /** `unclaimed`: HAProxy has the server, but its member is unknown. */
+  readonly liveness: Liveness | 'unclaimed'
+  readonly source?: Source | undefined
+}
+
+interface StaticServerStatus extends Pick<ServerStatus, 'name' | 'state'> {
+  /** `ip:port`, or only the IP address if the server's line has no port. */
+  readonly address: string
+}
+
+export interface BalancerStatus {
+  readonly haproxy: {
+    readonly version: string
+    readonly workerPid: number | undefined
+    readonly state: string
+    /** HAProxy was already running when this agent started. */
+    readonly adopted: boolean
+    /** Workers from before a reload that still have connections. */
+    readonly oldWorkers: readonly OldWorker[]
+  }
+  readonly pools: readonly {
+    readonly name: string
+    readonly servers: readonly ServerStatus[]
+    /** Servers that a user's template lists itself, without members. */
+    readonly staticServers: readonly StaticServerStatus[]
+    /** True if the template has all of them `disabled`. */
+    readonly isDisabled?: boolean | undefined
+    /** Retries since this agent's start or HAProxy's last reload. */
+    readonly retries: number
+    /** Number of requests that wait for a server. */
+    readonly waiting: number
+    /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
+    readonly holdMs: number
+    /** True while requests wait longer than that, because the first server is starting. */
+    readonly isStarting?: boolean
+    /** The answer that the pool's `tcp-check` expects. */
+    readonly expects: string | undefined
+  }[]
+  readonly reloads: number
+  readonly runtimeCommands: number
+  /** Number of invalid endpoints that were refused since the start. */
+  readonly refused: number
+  /** The current problem, for example why HAProxy does not run. */
+  readonly problem: HaproxyProblem | undefined
+  /** Settings that HAProxy's file lacks. They prevent lost requests when a server crashes. */
+  readonly missingSettings: readonly MissingSetting[]
+  /** A user's template has no `log stdout` line, so the access log stays empty. */
+  readonly lacksAccessLog: boolean
+  /** The faults that outlier detection sees now, such as a flapping server. */
+  readonly detections: readonly Detection[]
+  /** Changes that somebody else has made in HAProxy. The newest is last. */
+  readonly drifts: readonly DriftReport[]
+}
+
+/** The parts of a balancer that the status is read from. */
+interface StatusSources {
+  readonly control: Pick<HaproxyControl, 'loaded'>
+  readonly reconciler: Pick<Reconciler, 'decisions' | 'layout' | 'observedServer'>
+  readonly requestQueue: Pick<RequestQueue, 'countWaiting' | 'isStarting'>
+}
+
+type PoolInFile = Pick<BalancerStatus['pools'][number], 'holdMs' | 'expects'>
+
+export function poolStatuses(sources: StatusSources): BalancerStatus['pools'] {
+  const { control, reconciler, requestQueue } = sources
+  const { decisions, layout } = reconciler
+  const pools = Object.keys(layout.config.pools).filter(name => name !== NO_SITE_POOL)
+  return pools.map(name => ({
+    name,
+    servers: serverStatuses(name, sources),
+    staticServers: staticServers(name, sources),
+    isDisabled: layout.staticServers()?.areDisabled(name),
+    retries: decisions.retries.get(name) ?? 0,
+    waiting: requestQueue.countWaiting(name),
+    ...(requestQueue.isStarting(name) && { isStarting: true }),
+    ...poolInFile(name, control.loaded, layout.config),
+  }))
+}
+
+/** Tells whether a server in HAProxy belongs to a member. @param server such as `web/app-1` */
+export function hasMember(
+  server: string,
+  { control, reconciler }: StatusSources,
+  knownPool?: string,
+): boolean {
+  const { decisions, layout } = reconciler
+  const live = reconciler.observedServer(server)
+  if (live === undefined) return false
+  const pool = knownPool ?? poolOfBackend(backendOf(server), layout, control.loaded) ?? ''
+  const [endpoint = formatAddress(live)] = decisions.endpointsOf(server) ?? []
+  return decisions.table.get(pool, endpoint) !== undefined
+}
+
+function serverStatuses(pool: string, { reconciler }: StatusSources): ServerStatus[] {
+  const { decisions, layout } = reconciler
+  const servers = decisions.table.all().filter(({ wanted }) => wanted.pool === pool)
+  return servers.map(server => {
+    const { name, ip, port, weight, isBackup, source } = server.wanted
+    const { targetState, reason: decided } = server.decision
+    const isPlain = ['announced', 'alive', 'listed'].includes(decided.code)
+    const reason: Reason =
+      isPlain && decisions.backupKeys.has(server.key) ? { code: 'backup-line' } : decided
+    const isDown = targetState === 'ready' && server.observed?.isUp !== true
+    const problem = reason.code === 'unproven' ? decisions.probeProblemOf(server.key) : undefined
+    const withProblem = problem === undefined ? reason : { ...reason, problem }
+    return {
+      name,
+      ip,
+      port,
+      weight,
+      isBackup: isBackup || decisions.backupKeys.has(server.key) || undefined,
+      slot: layout.slotOf(server),
+      state: isDown ? 'down' : targetState,
+      reason: isDown ? { ...withProblem, also: downReasonOf(server) } : withProblem,
+      downs: server.downs,
+      liveness: server.liveness,
+      source,
+    }
+  })
+}
+
+function downReasonOf({ observed }: Server) {
+  if (observed === undefined) return { code: 'not-placed' } as const
+  return { code: observed.admin === 'maint' ? 'maintenance' : 'checks-fail' } as const
+}
+
+function staticServers(pool: string, sources: StatusSources): StaticServerStatus[] {
+  const { control, reconciler } = sources
+  return (reconciler.layout.staticServers()?.of(pool) ?? []).flatMap(({ key, name }) => {
+    const live = reconciler.observedServer(key)
+    if (live === undefined || hasMember(key, sources, pool)) return []
+    const { ip, port, admin, isUp } = live
+    const line = serverLines(control.loaded).get(key)
+    if (line === undefined && admin === 'maint') return [] // a free place of a `server-template`
+    const hasPort = port > 0 && line?.ipWithoutPort === undefined
+    const address = hasPort ? formatAddress(live) : ip
+    return [{ name, address, state: admin === 'ready' && !isUp ? 'down' : admin }]
+  })
+}
+
+/** Each pool takes a search of the whole file, and the status is read several times a second. So the results are kept. */
+const poolsInFile = new WeakMap<
+  object,
+  { readonly config: BalancerConfig; readonly pools: Map<string, PoolInFile> }
+>()
+
+function poolInFile(
+  pool: string,
+  loaded: HaproxyControl['loaded'],
+  config: BalancerConfig,
+): PoolInFile {
+  const kept = poolsInFile.get(loaded)
+  const pools = kept?.config === config ? kept.pools : new Map<string, PoolInFile>()
+  const known = pools.get(pool)
+  if (known !== undefined) return known
+  const queued = queuedPools(config).find(({ name }) => name === pool)
+  const holdMs = queued !== undefined && usesQueue(loaded, queued.path) ? queued.waitMsMax : 0
+  const found = { holdMs, expects: expectedAnswer(loaded, pool) }
+  poolsInFile.set(loaded, { config, pools: pools.set(pool, found) })
+  return found
+}

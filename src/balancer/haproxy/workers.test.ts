@@ -1,0 +1,157 @@
+/** HAProxy's workers are the processes that handle requests. */
+// @module-tag system
+import { spawn } from 'node:child_process'
+import { existsSync, readFileSync, readlinkSync } from 'node:fs'
+import { chmod, writeFile } from 'node:fs/promises'
+import { request } from 'node:http'
+import { join } from 'node:path'
+import { afterEach, expect, test } from 'vitest'
+import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
+import { preview } from '../../../test/support/preview.ts'
+import { systemClock } from '../../base/tools/index.ts'
+import { type BalancerConfig, chrootOf, queuePath, socketPaths } from './config/config.ts'
+import { linkSyslog, makeDirectories } from './drivers/files.ts'
+import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
+import { haproxySpec } from './start.ts'
+import { eventually, until } from '../../../lab/harness/wait.ts'
+
+afterEach(endAll)
+
+/** Other users cannot change the user of HAProxy, so it runs as they do. */
+const rootTest = process.getuid?.() === 0 || process.env['CI'] === 'true' ? test : test.skip
+
+rootTest(
+  'no process of HAProxy that handles requests runs as root, and port 80, reloads and waiting requests work',
+  async () => {
+    const { start, config } = await rig({ reloadSpacingMs: 1 }, { port: 80 })
+    const balancer = await start()
+    const expected = await isolation(config)
+    for (const ip of ['127.0.21.2', '127.0.21.3']) {
+      const waiting = [get(80), get(80, 'POST')]
+      await until(() => balancer.status().pools[0]?.waiting === 2)
+      for (const worker of await workersOf(config)) expect(worker).toEqual(expected)
+      const { server, http } = await web(ip)
+      balancer.setServers([server])
+      expect(await Promise.all(waiting)).toEqual([
+        { status: 200, body: ip },
+        { status: 200, body: ip },
+      ])
+      http.close()
+      balancer.setServers([])
+      await balancer.apply(undefined, { actor: 'a test', causes: [], reload: true })
+    }
+  },
+)
+
+rootTest(
+  'an HAProxy that runs completely as root is taken over, and its next workers do not run as root',
+  async () => {
+    const { start, config, haproxyProcess, port } = await rig({ max_connections: 100 })
+    await makeDirectories(config.runDir, config.configPath)
+    await writeFile(config.configPath, await preview(config, []))
+    await haproxyProcess.start(haproxySpec(config, (await findHaproxy()).path))
+    const master = () => findMaster(socketPaths(config).master, systemClock)
+    await until(async () => (await master()) !== undefined)
+    expect(await workersOf(config)).toEqual([{ uid: 0, gid: 0, root: '/' }])
+    const { pid } = (await master()) ?? {}
+    const balancer = await start()
+    const oldWorker = askQueue(queuePath(config, 'web'))
+    await until(() => balancer.status().pools[0]?.waiting === 1)
+    const { server } = await web('127.0.21.2')
+    balancer.setServers([server])
+    await until(async () => (await get(port)).status === 200)
+    expect(await oldWorker).toBe(200)
+    await until(() => balancer.status().reloads === 1)
+    await until(
+      async () =>
+        (await showProcesses(socketPaths(config).master, systemClock)).oldWorkerPids.length === 0,
+    )
+    const [newWorker] = await workersOf(config)
+    expect(newWorker).toEqual(await isolation(config))
+    expect(await master()).toMatchObject({ pid })
+  },
+)
+
+/** Sends a request to the socket where requests wait, as HAProxy does. @returns the status */
+function askQueue(socketPath: string): Promise<number | undefined> {
+  return new Promise((resolve, reject) => {
+    const headers = { 'x-muster-queue': '1' } // from another worker than the current one
+    const sent = request({ socketPath, headers }, ({ statusCode }) => resolve(statusCode))
+    sent.once('error', reject).end()
+  })
+}
+
+rootTest.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
+  'requests wait for a server with a template that has the line: %s',
+  async global => {
+    const { start, config, port } = await rig()
+    await chmod(config.runDir, 0o711) // as agents make it
+    const source = `global
+  ${global}
+  stats socket {{settings.adminSocket}} mode 600 level admin
+defaults
+  mode http
+  timeout connect 1s
+  timeout client 30s
+  timeout server 30s
+  retry-on conn-failure 425
+  retries 9
+  option redispatch 1
+listen web
+  bind 127.0.21.1:${port}
+{{#each pools}}
+  server muster_queue unix@{{queue}} backup
+{{#each slots}}
+  server {{server}} {{address}} id {{id}} check{{disabledOption}}
+{{/each}}
+{{/each}}
+`
+    const balancer = await start()
+    await balancer.apply(
+      { ...config, template: { path: 'own.hbs', source } },
+      { actor: 'a test', causes: [] },
+    )
+    const waiting = get(port)
+    await until(() => balancer.status().pools[0]?.waiting === 1)
+    balancer.setServers([(await web('127.0.21.2')).server])
+    expect(await waiting).toEqual({ status: 200, body: '127.0.21.2' })
+  },
+)
+
+rootTest('HAProxy logs to /dev/log, as in most configurations that people copy', async () => {
+  const defaults = ['log global', 'option httplog']
+  const frontends = { www: ['http-request return status 204'] }
+  const extra = { global: ['log /dev/log local0'], defaults, stats: [], frontends, pools: {} }
+  const { start, config, port } = await rig({ extra, access_log: false })
+  await start()
+  const syslog = join(config.runDir, 'syslog')
+  const logger = spawn('socat', ['-u', `UNIX-RECV:${syslog},mode=666`, '-'])
+  endings.push(async () => logger.kill())
+  let logged = ''
+  logger.stdout.on('data', (text: Buffer) => (logged += text.toString()))
+  await until(() => existsSync(syslog))
+  await linkSyslog(chrootOf(config), syslog)
+  await until(async () => {
+    await get(port)
+    return logged.includes('GET / HTTP/1.1')
+  })
+})
+
+async function isolation(config: BalancerConfig) {
+  return { ...(await findWorkerUser()), root: chrootOf(config) }
+}
+
+/** Returns the user, the group and the root directory of each worker, the current one first. */
+function workersOf(config: BalancerConfig) {
+  return eventually(() => readWorkers(config), Boolean)
+}
+
+/** @throws if a worker ends meanwhile, or if none has started yet */
+async function readWorkers(config: BalancerConfig) {
+  const { workerPid, oldWorkerPids } = await showProcesses(socketPaths(config).master, systemClock)
+  return [workerPid as number, ...oldWorkerPids].map(pid => {
+    const status = readFileSync(`/proc/${pid}/status`, 'utf8')
+    const idOf = (kind: string) => Number(new RegExp(`^${kind}:\\s+(\\d+)`, 'm').exec(status)?.[1])
+    return { uid: idOf('Uid'), gid: idOf('Gid'), root: readlinkSync(`/proc/${pid}/root`) }
+  })
+}

@@ -1,0 +1,102 @@
+import type { AccessRecord, Balancer } from '../haproxy/index.ts'
+import { ACCESS_LOG } from '../../host/logs/index.ts'
+import type { Supervisor } from '../../host/supervisor/index.ts'
+import { GRPC_FAULTS } from './failures.ts'
+
+/** Some requests of the log. Each stands for `weight` requests. */
+export interface LogSample {
+  readonly requests: readonly AccessRecord[]
+  readonly weight: number
+}
+
+/** The requests that have ended since the last reading. */
+export interface LoggedRequests {
+  /** All that have ended before their answer was complete, or with a gRPC error in place of an answer. */
+  readonly earlyEnds: readonly AccessRecord[]
+  /** The requests with a complete answer and a status 5xx. */
+  readonly errors: LogSample
+  /** Requests of any kind, for their times. */
+  readonly all: LogSample
+}
+
+/** A line is in the log a moment after HAProxy has counted its request. */
+const LATE_READINGS = 2
+/** Each has 256 KiB. Together about 30,000 requests. */
+const PAGES_MAX = 20
+/** Each sample has the newest lines, at most so many. That limits the cost, whatever the traffic is. */
+export const SAMPLE_LINES_MAX = 500
+const SAMPLE_BYTES_MAX = 96 * 1024
+const COMPLETE = ' -- '
+const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
+const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
+
+/** Reads HAProxy's access log for what its counters do not tell: times, paths, and why requests have ended. */
+export class AccessLogReader {
+  readonly #supervisor: Pick<Supervisor, 'readLogs'>
+  readonly #balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>
+  #position: number
+  #readingsLeft = 0
+
+  constructor(
+    supervisor: Pick<Supervisor, 'readLogs'>,
+    balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>,
+  ) {
+    this.#supervisor = supervisor
+    this.#balancer = balancer
+    this.#position = this.#endOfLog()
+  }
+
+  /**
+   * Returns the requests since the last call. Call it each second.
+   * @param hasTrouble HAProxy's counters show failures or early ends. Otherwise only the newest lines are read
+   * @returns undefined if HAProxy writes no access log that Muster can read
+   */
+  read(hasTrouble: boolean): LoggedRequests | undefined {
+    if (!this.#balancer.writesAccessLog()) return undefined
+    this.#readingsLeft = hasTrouble ? LATE_READINGS + 1 : Math.max(0, this.#readingsLeft - 1)
+    const needsAll = this.#readingsLeft > 0
+    const { lines, weight } = this.#readLines(needsAll)
+    // No counter shows a failed call. So the first one in a sample makes the next readings complete.
+    if (lines.some(text => FAILED_CALL.test(text))) this.#readingsLeft = LATE_READINGS + 1
+    const parse = (texts: readonly string[]) =>
+      texts.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
+    const sampleOf = (texts: readonly string[], weight: number): LogSample => ({
+      requests: parse(texts.slice(-SAMPLE_LINES_MAX)),
+      weight: weight * Math.max(1, texts.length / SAMPLE_LINES_MAX),
+    })
+    return {
+      earlyEnds: parse(lines.filter(text => !text.includes(COMPLETE) || FAILED_CALL.test(text))),
+      errors: sampleOf(
+        lines.filter(text => ERROR.test(text)),
+        needsAll ? weight : 1,
+      ),
+      all: sampleOf(lines, weight),
+    }
+  }
+
+  /** `weight` is above 1 if lines were skipped. */
+  #readLines(needsAll: boolean): { lines: string[]; weight: number } {
+    const end = this.#endOfLog()
+    const begin = this.#position > end ? 0 : this.#position // the log can begin again
+    const from = needsAll ? begin : Math.max(begin, end - SAMPLE_BYTES_MAX)
+    const lines: string[] = []
+    let position = from
+    for (let pages = 0; pages < PAGES_MAX && position < end; pages++) {
+      const page = this.#supervisor.readLogs({ isWanted, after: new Map([[ACCESS_LOG, position]]) })
+      for (const { text } of page.lines) lines.push(text)
+      position = page.next.get(ACCESS_LOG) ?? end
+      if (!page.more) break
+    }
+    this.#position = Math.max(position, end)
+    if (from > begin) lines.shift() // it is only the end of a line
+    return { lines, weight: position > from ? (this.#position - begin) / (position - from) : 1 }
+  }
+
+  #endOfLog(): number {
+    return this.#supervisor.readLogs({ isWanted, last: 0 }).next.get(ACCESS_LOG) ?? 0
+  }
+}
+
+function isWanted(log: string): boolean {
+  return log === ACCESS_LOG
+}

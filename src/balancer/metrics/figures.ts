@@ -1,0 +1,59 @@
+/** Turns the counts of samples into the rates that people see. */
+import type { Figures, TrafficHistory } from '../../cluster/api/index.ts'
+import { sumOf } from '../../base/tools/index.ts'
+import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
+
+/** HAProxy's mean covers 1,024 requests. With fewer than this in a second, it is minutes old. */
+const ANSWER_RATE_MIN = 10
+const SECONDS_KEPT = 600
+/** One hour, in steps of ten seconds. */
+const TENS_KEPT = 360
+
+export function poolFigures(pool: PoolSample, spanMs: number): Figures {
+  const { requests, failed, waiting, queued, answers, meanMs } = pool
+  // While requests wait for the first server, or hang, HAProxy's mean is old.
+  const answerMs = waiting > 0 || answers === 0 ? undefined : meanMs
+  return sumFigures([{ requests, failed, answerMs }], spanMs, waiting + queued)
+}
+
+export function serverFigures(server: ServerSample, spanMs: number): Figures {
+  const counts = { requests: server.answers, failed: failedOn(server), answerMs: server.meanMs }
+  return sumFigures([counts], spanMs, server.queued)
+}
+
+export function failedOn({ errors, connectErrors, broken }: ServerSample): number {
+  return errors + connectErrors + broken
+}
+
+/** @param parts counts in `spanMs` */
+export function sumFigures(
+  parts: readonly Omit<Figures, 'waiting'>[],
+  spanMs: number,
+  waiting: number,
+): Figures {
+  const requests = perSecond(sumOf(parts, 'requests'), spanMs)
+  const timed = parts.filter(({ answerMs }) => answerMs !== undefined)
+  const totalMs = timed.reduce((sum, figures) => sum + figures.requests * (figures.answerMs ?? 0), 0)
+  const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
+  const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
+  return { requests, failed: perSecond(sumOf(parts, 'failed'), spanMs), waiting, answerMs }
+}
+
+/** Keeps the figures of all pools together for an hour. */
+export class LastHour {
+  readonly history = {
+    seconds: [] as TrafficHistory['seconds'][number][],
+    hour: [] as TrafficHistory['hour'][number][],
+  }
+  #count = 0
+
+  /** Call this each second. @param atMs wall clock time */
+  add(atMs: number, total: Figures): void {
+    const { seconds, hour } = this.history
+    if (seconds.push({ atMs, ...total }) > SECONDS_KEPT) seconds.shift()
+    if (++this.#count % 10 !== 0) return
+    const ten = seconds.slice(-10)
+    const figures = sumFigures(ten, 10_000, Math.max(...ten.map(({ waiting }) => waiting)))
+    if (hour.push({ atMs, ...figures }) > TENS_KEPT) hour.shift()
+  }
+}

@@ -1,0 +1,148 @@
+import { setImmediate } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../lab/simulator/index.ts'
+import { Scope, silentLog } from '../../base/tools/index.ts'
+import type { BackendTotals, Receipt, ServerCounters } from '../haproxy/index.ts'
+import { Metrics } from './metrics.ts'
+import type { Sample } from './sample.ts'
+
+const ADDRESS = '10.0.0.7:3000'
+const BACKEND: BackendTotals = {
+  backend: 'web.unsafe',
+  requests: 0,
+  errors: 0,
+  unanswered: 0,
+  open: 0,
+  openInOldWorkers: 0,
+  servers: 0,
+  answers: 0,
+  clientAborts: 0,
+  responseErrors: 0,
+  serverAborts: 0,
+  queued: 0,
+  responseMs: 0,
+}
+const SERVER: ServerCounters = {
+  backend: 'web',
+  server: 'slot1',
+  address: ADDRESS,
+  status: 'UP',
+  isHttp: true,
+  isBackup: false,
+  isCheckLate: false,
+  open: 0,
+  queued: 0,
+  maxconn: undefined,
+  requests: 0,
+  answers: 0,
+  errors: 0,
+  broken: 0,
+  connectErrors: 0,
+  retries: 0,
+  clientAborts: 0,
+  downs: 0,
+  meanMs: 0,
+}
+
+/** @param answers the backend's counters at each question. The last ones stay */
+async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
+  const clock = new VirtualClock()
+  const haproxy = {
+    pid: 1,
+    servers: [SERVER],
+    sessionLists: 0,
+    onReceipt: (() => {}) as (receipt: Receipt) => void,
+  }
+  const metrics = new Metrics({
+    clock,
+    log: silentLog,
+    accessLog: { read: () => undefined },
+    notableVisitors: async () => ({ full: undefined, proxies: [], addressCount: 0 }),
+    serverCounters: async () => haproxy,
+    longSessions: async () => {
+      haproxy.sessionLists++
+      return new Map([['web/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
+    },
+    balancer: {
+      countWaiting: () => new Map(),
+      poolOfBackend: () => 'web',
+      counters: async () => [{ ...BACKEND, ...(answers.length > 1 ? answers.shift() : answers[0]) }],
+      onReceipt: listener => {
+        haproxy.onReceipt = listener
+        return () => {}
+      },
+    },
+  })
+  const samples: Sample[] = []
+  metrics.onSample(sample => samples.push(sample))
+  await metrics.start(new Scope())
+  /** Lets a second pass. @returns the servers of its sample */
+  const next = async (...servers: Partial<ServerCounters>[]) => {
+    haproxy.servers = servers.map(server => ({ ...SERVER, ...server }))
+    clock.advance(1_000)
+    await setImmediate()
+    return samples.at(-1)?.servers
+  }
+  return { metrics, haproxy, next }
+}
+
+async function totalsAfter(readings: number, ...answers: Partial<BackendTotals>[]) {
+  const { metrics, next } = await start(answers)
+  for (let i = 1; i < readings; i++) await next()
+  return metrics.totalsOf('web')
+}
+
+test('the counts of a server survive a reload, and neither the queue nor a free slot is a server', async () => {
+  const { metrics, haproxy, next } = await start()
+  const others = [
+    { server: 'muster_queue', address: 'unix', open: 5 },
+    { server: 'slot2', address: '10.0.0.8:3000', status: 'MAINT' },
+  ]
+  expect(await next({ requests: 5, answers: 5 }, ...others)).toMatchObject([{ requests: 5 }])
+  haproxy.pid = 2
+  expect(await next({ requests: 7, answers: 7 })).toMatchObject([{ requests: 7 }])
+  expect(await next({ requests: 9, answers: 9 })).toMatchObject([{ requests: 2 }])
+  expect(metrics.ofServer('web', ADDRESS)?.totals.requests).toBe(14)
+})
+
+test('errors of a version that is gone are not counted for the next one, in its slot or at its address', async () => {
+  const { metrics, haproxy, next } = await start()
+  const counts = (requests: number, errors: number) => ({ requests, answers: requests, errors })
+  await next(counts(90, 30))
+  haproxy.onReceipt({
+    changes: [{ pool: 'web', address: ADDRESS, before: null }],
+  } as unknown as Receipt)
+  await next(counts(100, 40))
+  await next(counts(150, 41))
+  expect(metrics.ofServer('web', ADDRESS)?.totals).toMatchObject({ requests: 50, errors: 1 })
+  expect(await next({ ...counts(160, 50), address: '10.0.0.8:3000' })).toMatchObject([{ errors: 0 }])
+})
+
+test('HAProxy lists its sessions only if some of mode http are open, and have changed', async () => {
+  const { haproxy, next } = await start()
+  expect(await next({ isHttp: false, open: 6 })).toMatchObject([{ long: 6, tunnels: 0 }])
+  expect(haproxy.sessionLists).toBe(0)
+  await next({ open: 4 })
+  expect(await next({ open: 4 })).toMatchObject([{ long: 3, tunnels: 2 }])
+  expect(haproxy.sessionLists).toBe(1)
+})
+
+test('a request without an answer counts as failed, but counters that change while they are read do not', async () => {
+  expect(await totalsAfter(2, {}, { unanswered: 1 })).toMatchObject({ failed: 1 })
+  expect(await totalsAfter(4, {}, { unanswered: 1 }, {}, { unanswered: -1 }, {})).toMatchObject({
+    failed: 0,
+  })
+})
+
+test('an answer that breaks off counts once, and a stream that only times out does not count', async () => {
+  expect(await totalsAfter(2, {}, { responseErrors: 1, serverAborts: 1 })).toMatchObject({ failed: 1 })
+  expect(await totalsAfter(2, {}, { errors: 1, responseErrors: 1, serverAborts: 1 })).toMatchObject({
+    failed: 1,
+  })
+  expect(await totalsAfter(2, {}, { serverAborts: 1 })).toMatchObject({ failed: 0 })
+})
+
+test('without an access log, clients that leave count as failed only if the pool answers nobody', async () => {
+  expect(await totalsAfter(2, {}, { answers: 5, clientAborts: 5 })).toMatchObject({ failed: 5 })
+  expect(await totalsAfter(2, {}, { answers: 9, clientAborts: 5 })).toMatchObject({ failed: 0 })
+})

@@ -1,0 +1,228 @@
+import type { PoolMetrics, TrafficHistory } from '../../cluster/api/index.ts'
+import {
+  type Clock,
+  groupBy,
+  Listeners,
+  type Log,
+  messageOf,
+  MusterError,
+  type Scope,
+  sleep,
+  sumOf,
+} from '../../base/tools/index.ts'
+import type { Balancer, NotableVisitors, Receipt } from '../haproxy/index.ts'
+import { failedOn, LastHour, poolFigures, serverFigures, sumFigures } from './figures.ts'
+import { countUpTo } from './histogram.ts'
+import { PoolSampler, type PoolSamplerDeps } from './pool-sampler.ts'
+import type { BackupServer, Sample } from './sample.ts'
+import { NO_TRAFFIC, Series } from './series.ts'
+import { ServerSampler, type ServerSamplerDeps } from './server-sampler.ts'
+
+export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly balancer: PoolSamplerDeps['balancer'] & Pick<Balancer, 'onReceipt'>
+  /** @throws RuntimeSocketError */
+  readonly notableVisitors: () => Promise<NotableVisitors>
+}
+
+/** A slow reading shortens the pause after it, but not below this. */
+const PAUSE_MS_MIN = 500
+const VISITORS_SECONDS = 3
+/** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
+const SERIES_KEPT_MS = 600_000
+/** In a very large site, the other servers have no answer times. */
+const TIMED_SERVERS_MAX = 1_000
+/** The buckets for Prometheus: powers of 2, at which a histogram is exact. */
+const BOUNDS_MS = [
+  ...Array.from({ length: 14 }, (_, index) => 4 * 2 ** index),
+  Number.POSITIVE_INFINITY,
+]
+
+/** Samples the traffic of a balancer once a second, and keeps one series for each pool and server. */
+export class Metrics {
+  /** The series of all pools together. It has only `figures` and answer times. */
+  readonly all = new Series()
+  readonly #deps: MetricsDeps
+  readonly #samples: Listeners<Sample>
+  readonly #misses: Listeners
+  readonly #poolSampler: PoolSampler
+  readonly #serverSampler: ServerSampler
+  readonly #lastHour = new LastHour()
+  #pools = new Map<string, Series>()
+  /** By `pool address`. `seenAtMs`: the last sample with the server. */
+  readonly #servers = new Map<string, { readonly series: Series; seenAtMs: number }>()
+  /** Servers that have started at the address of another one. Their next sample has the requests of both. */
+  readonly #replaced = new Set<string>()
+  #backups: readonly BackupServer[] = []
+  #lastAtMs: number | undefined
+  #count = 0
+
+  constructor(deps: MetricsDeps) {
+    this.#deps = deps
+    this.#samples = new Listeners('metrics', deps.log)
+    this.#misses = new Listeners('metrics', deps.log)
+    this.#poolSampler = new PoolSampler(deps)
+    this.#serverSampler = new ServerSampler(deps)
+  }
+
+  /** Takes the reading from which the first sample counts, and starts the loop. Never throws. */
+  async start(scope: Scope): Promise<void> {
+    scope.defer(this.#deps.balancer.onReceipt(receipt => this.#restartSeries(receipt)))
+    await this.#step()
+    scope.run(signal => this.#everySecond(signal))
+  }
+
+  /** Reports each sample, when the series have it. @returns a function that ends the reports */
+  onSample(listener: (sample: Sample) => void): () => void {
+    return this.#samples.add(listener)
+  }
+
+  /** Reports each second without a sample, because HAProxy has not answered. @returns a function that ends the reports */
+  onMiss(listener: () => void): () => void {
+    return this.#misses.add(listener)
+  }
+
+  /** The series begins with this agent, or with the pool. */
+  ofPool(pool: string): Series | undefined {
+    return this.#pools.get(pool)
+  }
+
+  /** The series begins with this agent, or with the server's last start. @param address `ip:port` */
+  ofServer(pool: string, address: string): Series | undefined {
+    return this.#servers.get(`${pool} ${address}`)?.series
+  }
+
+  backups(): readonly BackupServer[] {
+    return this.#backups
+  }
+
+  history(): TrafficHistory {
+    return this.#lastHour.history
+  }
+
+  /** Returns the totals of a pool for Prometheus. */
+  totalsOf(pool: string): PoolMetrics | undefined {
+    const series = this.ofPool(pool)
+    if (series === undefined) return undefined
+    const { totals, figures, times, failures } = series
+    const answers = (times.size === 0 ? [] : BOUNDS_MS).map(msMax => ({
+      msMax,
+      count: countUpTo(times, msMax),
+    }))
+    return { ...totals, waiting: figures.waiting, answers, failures: [...failures.values()] }
+  }
+
+  /**
+   * Asks HAProxy for the requests that have failed since the last sample.
+   * @param pool default: all. @throws RuntimeSocketError
+   */
+  countNewFailures(pool?: string): Promise<number> {
+    return this.#poolSampler.countNewFailures(pool)
+  }
+
+  async #everySecond(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    for (let tookMs = 0; ; ) {
+      await sleep(clock, Math.max(PAUSE_MS_MIN, 1_000 - tookMs), signal).catch(() => undefined)
+      if (signal.aborted) return
+      const startMs = clock.nowMs()
+      await this.#step()
+      tookMs = clock.nowMs() - startMs
+    }
+  }
+
+  async #step(): Promise<void> {
+    const isFirst = this.#lastAtMs === undefined
+    try {
+      const sample = await this.#read()
+      if (isFirst) return
+      this.#addPools(sample)
+      this.#addServers(sample)
+      this.#samples.notify(sample)
+    } catch (failure) {
+      // HAProxy does not answer while it starts again.
+      const level = failure instanceof MusterError ? 'debug' : 'error'
+      this.#deps.log[level](
+        { reason: messageOf(failure) },
+        'cannot count the traffic; requests are not affected',
+      )
+      this.#misses.notify()
+    }
+  }
+
+  async #read(): Promise<Sample> {
+    const { clock, notableVisitors } = this.#deps
+    const isVisitorsDue = this.#count % VISITORS_SECONDS === 1
+    const visitors = isVisitorsDue ? await notableVisitors() : undefined
+    const ofPools = await this.#poolSampler.read()
+    const [atMs, wallMs] = [clock.nowMs(), Math.round(clock.wallMs())]
+    const spanMs = Math.round(atMs - (this.#lastAtMs ?? atMs))
+    this.#lastAtMs = atMs
+    this.#count++
+    const hasTraffic = [...ofPools.pools.values()].some(pool => pool.requests + pool.open > 0)
+    const ofServers = await this.#serverSampler.read(atMs, hasTraffic)
+    this.#backups = ofServers.backups
+    const timed = groupBy(ofPools.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
+    const servers = ofServers.servers.map(server => {
+      const answers = timed.get(`${server.pool} ${server.address}`)
+      return answers ? { ...server, recentMs: sumOf(answers, 'ms') / answers.length } : server
+    })
+    return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
+  }
+
+  /** A pool that is gone loses its series. */
+  #addPools({ atMs, wallMs, spanMs, pools, timed = [] }: Sample): void {
+    const answers = groupBy(timed, ({ pool }) => pool)
+    const before = this.#pools
+    this.#pools = new Map()
+    for (const [name, pool] of pools) {
+      const series = before.get(name) ?? new Series()
+      this.#pools.set(name, series)
+      series.figures = poolFigures(pool, spanMs)
+      series.addCounts(atMs, pool)
+      series.addAnswers(atMs, answers.get(name) ?? [])
+      series.addFailures(pool.failures)
+    }
+    const rates = [...this.#pools.values()].map(({ figures }) => figures)
+    this.all.figures = sumFigures(rates, 1_000, sumOf(rates, 'waiting'))
+    this.all.addAnswers(atMs, timed)
+    this.#lastHour.add(wallMs, this.all.figures)
+  }
+
+  #addServers({ atMs, servers, serverSpanMs, isReloaded, timed = [] }: Sample): void {
+    for (const server of servers) {
+      const key = `${server.pool} ${server.address}`
+      const series = this.#servers.get(key)?.series ?? new Series()
+      this.#servers.set(key, { series, seenAtMs: atMs })
+      series.meanMs = server.meanMs
+      // A new worker knows only a part of the time, so the rates of the sample before stay.
+      if (!isReloaded) series.figures = serverFigures(server, serverSpanMs)
+      if (!this.#replaced.has(key))
+        series.addCounts(atMs, { ...server, requests: server.answers, failed: failedOn(server) })
+    }
+    if (serverSpanMs > 0) this.#replaced.clear()
+    let timedCount = 0
+    for (const [key, { series, seenAtMs }] of this.#servers) {
+      if (serverSpanMs > 0 && seenAtMs < atMs) series.figures = NO_TRAFFIC
+      if (atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
+      else if (series.times.size > 0) timedCount++
+    }
+    for (const [key, answers] of groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {
+      const series = this.#servers.get(key)?.series
+      if (series !== undefined && (series.times.size > 0 || timedCount++ < TIMED_SERVERS_MAX))
+        series.addAnswers(atMs, answers)
+    }
+  }
+
+  /** A server that starts is not blamed for the errors of the version before it. */
+  #restartSeries({ changes }: Receipt): void {
+    for (const { pool, address, before } of changes) {
+      const key = `${pool} ${address}`
+      const known = this.#servers.get(key)
+      if (before !== null || known === undefined) continue
+      if (known.series.figures !== NO_TRAFFIC) this.#replaced.add(key)
+      this.#servers.delete(key)
+    }
+  }
+}

@@ -1,0 +1,172 @@
+import { groupBy, sumOf } from '../../base/tools/index.ts'
+import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
+import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
+import { failureOf, isAbandoned, isFailedCall, mergeFailures, shownRequest } from './failures.ts'
+import { bucketOf } from './histogram.ts'
+import type { PoolSample, Sample, TimedAnswer } from './sample.ts'
+import { SLOW_MS } from './slow-paths.ts'
+
+export interface PoolSamplerDeps {
+  readonly balancer: Pick<Balancer, 'counters' | 'countWaiting' | 'poolOfBackend'>
+  readonly accessLog: Pick<AccessLogReader, 'read'>
+}
+
+type Change = ReturnType<typeof changeSince>
+type PoolOf = Balancer['poolOfBackend']
+
+const FAILURES_MAX = 32
+
+/** Turns the counters of HAProxy's backends, and its access log, into one sample for each pool. */
+export class PoolSampler {
+  readonly #deps: PoolSamplerDeps
+  readonly #poolOf: PoolOf
+  /** By backend. */
+  #last: ReadonlyMap<string, BackendTotals> | undefined
+  #waiting: ReturnType<Balancer['countWaiting']> = new Map()
+
+  constructor(deps: PoolSamplerDeps) {
+    this.#deps = deps
+    this.#poolOf = backend => deps.balancer.poolOfBackend(backend)
+  }
+
+  /** Returns the traffic since the last call. The first call counts none. @throws RuntimeSocketError */
+  async read(): Promise<Pick<Sample, 'pools' | 'earlyEnds' | 'timed' | 'isSampled'>> {
+    const backends = await this.#readCounters()
+    const changes = this.#changesOf(backends)
+    const [waitingBefore, waiting] = [this.#waiting, this.#deps.balancer.countWaiting()]
+    this.#last = new Map(backends.map(row => [row.backend, row]))
+    this.#waiting = waiting
+    const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
+    const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => pool)
+    const failuresOf = logged && failuresIn(logged, this.#poolOf)
+    const pools = new Map<string, PoolSample>()
+    for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
+      const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
+      pools.set(pool, {
+        waiting: now,
+        hasWaited: now > 0 || ever > (waitingBefore.get(pool)?.ever ?? 0),
+        failures: failuresOf?.(pool) ?? [],
+        ...sumOfBackends(rows),
+        ...failedIn(rows, logged && (earlyEnds.get(pool) ?? [])),
+      })
+    }
+    return {
+      pools,
+      earlyEnds: logged?.earlyEnds ?? [],
+      timed: logged && timedIn(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
+      isSampled: (logged?.all.weight ?? 1) > 1,
+    }
+  }
+
+  /** Counts the requests that have failed since the last `read`. @param pool default: all. @throws RuntimeSocketError */
+  async countNewFailures(pool?: string): Promise<number> {
+    const changes = this.#changesOf(await this.#readCounters())
+    const isCounted = ({ backend }: Change) => pool === undefined || this.#poolOf(backend) === pool
+    return sumOf(changes.filter(isCounted), 'failed')
+  }
+
+  #changesOf(backends: readonly BackendTotals[]): Change[] {
+    return backends.map(row => changeSince(this.#last ? this.#last.get(row.backend) : row, row))
+  }
+
+  /**
+   * `unanswered` is a difference of counters, which HAProxy's threads change while they are read. So
+   * it can be wrong for a moment. A rise counts only after two more readings, and a fall never does.
+   */
+  async #readCounters(): Promise<BackendTotals[]> {
+    const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0
+    for (let tries = 1; ; tries++) {
+      const all = await this.#deps.balancer.counters()
+      const backends = all.filter(({ backend }) => this.#poolOf(backend) !== undefined)
+      if (tries < 3 && backends.some(row => row.unanswered > before(row))) continue
+      return backends.map(row => ({ ...row, unanswered: Math.max(row.unanswered, before(row)) }))
+    }
+  }
+}
+
+/** Returns the row with the growth of its counters. */
+function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
+  const since = (name: Exclude<keyof BackendTotals, 'backend'>) =>
+    Math.max(0, now[name] - (before?.[name] ?? 0))
+  const brokenOff = Math.min(since('responseErrors'), since('serverAborts'))
+  const [errors, clientAborts] = [since('errors'), since('clientAborts')]
+  // A connection that the server resets before its answer counts on both sides.
+  const failed = Math.max(errors + Math.max(0, since('unanswered') - clientAborts), brokenOff)
+  return {
+    ...now,
+    requests: since('requests'),
+    answers: Math.max(0, since('answers') - clientAborts),
+    errors,
+    failed,
+    clientAborts,
+    hasEarlyEnds: failed + clientAborts + since('responseErrors') + since('serverAborts') > 0,
+  }
+}
+
+function sumOfBackends(rows: readonly Change[]) {
+  const requests = sumOf(rows, 'requests')
+  const totalMs = rows.reduce((sum, row) => sum + row.requests * row.responseMs, 0)
+  return {
+    requests,
+    answers: sumOf(rows, 'answers'),
+    errors: sumOf(rows, 'errors'),
+    clientAborts: sumOf(rows, 'clientAborts'),
+    open: sumOf(rows, 'open'),
+    openInOldWorkers: sumOf(rows, 'openInOldWorkers'),
+    queued: sumOf(rows, 'queued'),
+    ready: Math.max(...rows.map(({ servers }) => servers)), // all backends have the same servers
+    meanMs: totalMs / Math.max(1, requests),
+  }
+}
+
+/** Corrects HAProxy's count of failed requests. @param earlyEnds undefined without an access log */
+function failedIn(rows: readonly Change[], earlyEnds: readonly AccessRecord[] | undefined) {
+  const counted = sumOf(rows, 'failed')
+  // Only the log tells how long a client has waited. Without it, clients count who leave a silent pool.
+  const abandoned =
+    earlyEnds?.filter(isAbandoned).length ??
+    (sumOf(rows, 'answers') > 0 ? 0 : sumOf(rows, 'clientAborts'))
+  // A tarpit answers with 500, but the operator wants that.
+  const caught = earlyEnds?.filter(({ ending, status }) => ending === 'PT' && status >= 500).length ?? 0
+  const calls = earlyEnds?.filter(isFailedCall).length ?? 0
+  return { failed: Math.max(0, counted - caught) + abandoned + calls, abandoned }
+}
+
+/** Groups the failed requests of the log by their pool. */
+function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
+  const weighted = [
+    ...earlyEnds.map(request => ({ request, weight: 1 })),
+    ...errors.requests.map(request => ({ request, weight: errors.weight })),
+  ]
+  const byPool = [...groupBy(weighted, ({ request }) => request.pool)].map(([pool, all]) => {
+    const newest = all.slice(-SAMPLE_LINES_MAX)
+    const failures = newest.flatMap(
+      ({ request, weight }) => failureOf(request, (weight * all.length) / newest.length) ?? [],
+    )
+    return { pool: poolOf(pool), failures }
+  })
+  return (pool: string) =>
+    mergeFailures(
+      byPool.flatMap(group => (group.pool === pool ? group.failures : [])),
+      FAILURES_MAX,
+    )
+}
+
+/** A request that fails has no answer time. Otherwise a site that answers only 503 would look quick. */
+function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
+  const answered = all.requests.filter(request => {
+    const { status, ending, server, bodyMs } = request
+    const isGood = status >= 100 && status < 500 && !isFailedCall(request)
+    return isGood && server !== undefined && (ending === '--' || bodyMs !== undefined)
+  })
+  return [...groupBy(answered, ({ pool }) => pool)].flatMap(([backend, requests]) => {
+    const pool = poolOf(backend)
+    if (pool === undefined) return []
+    return requests.map(request => {
+      const { address, durationMs, bodyMs = 0 } = request
+      const ms = Math.max(0, durationMs - bodyMs)
+      const slow = ms >= SLOW_MS ? shownRequest(request) : undefined
+      return { pool, address, ms, slow, bucket: bucketOf(ms), weight: all.weight }
+    })
+  })
+}

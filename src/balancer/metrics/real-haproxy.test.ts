@@ -1,0 +1,57 @@
+import { afterEach, expect, test } from 'vitest'
+import { until } from '../../../lab/harness/wait.ts'
+import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
+import { formatAddress, Scope, silentLog, sumOf, systemClock } from '../../base/tools/index.ts'
+import { longSessions, notableVisitors, serverCounters, socketPaths } from '../haproxy/index.ts'
+import { Metrics } from './metrics.ts'
+import type { Sample } from './sample.ts'
+
+afterEach(endAll)
+
+test('a sample adds up both backends of a server, and tells a stream from a request without an answer', async () => {
+  const { start, config, port } = await rig()
+  const balancer = await start()
+  let count = 0
+  const { server } = await web('127.0.21.2', undefined, (_, answer) => {
+    count++
+    if (count <= 2) answer.writeHead(count === 1 ? 200 : 500).end()
+    if (count === 3) answer.write('data: 1\n\n')
+  })
+  balancer.setServers([server])
+  await until(() => balancer.status().pools[0]?.servers[0]?.state === 'ready')
+  const paths = socketPaths(config)
+  const metrics = new Metrics({
+    clock: systemClock,
+    log: silentLog,
+    balancer,
+    accessLog: { read: () => undefined },
+    notableVisitors: () => notableVisitors(paths, systemClock),
+    serverCounters: () => serverCounters(paths, systemClock, () => undefined),
+    longSessions: () => longSessions(paths, systemClock),
+  })
+  const scope = new Scope()
+  endings.push(() => scope[Symbol.asyncDispose]())
+  const samples: Sample[] = []
+  metrics.onSample(sample => samples.push(sample))
+  await metrics.start(scope)
+
+  await get(port)
+  await get(port, 'POST')
+  for (const method of ['GET', 'POST']) get(port, method).catch(() => undefined)
+  const servers = () => samples.flatMap(sample => sample.servers)
+  await until(() => servers().at(-1)?.open === 2 && servers().at(-1)?.long === 1)
+
+  expect(samples.at(-1)?.servers).toMatchObject([
+    {
+      pool: 'web',
+      address: formatAddress(server),
+      tunnels: 0,
+      backends: [
+        { backend: 'web', open: 1 },
+        { backend: 'web.unsafe', open: 1 },
+      ],
+    },
+  ])
+  const sums = (['requests', 'answers', 'errors'] as const).map(name => sumOf(servers(), name))
+  expect(sums).toEqual([4, 3, 1])
+})

@@ -1,0 +1,162 @@
+import { sumOf } from '../../base/tools/index.ts'
+import type { AccessRecord, NotableVisitors } from '../haproxy/index.ts'
+import type { Failure } from './failures.ts'
+
+/** The traffic of this balancer since the last sample. Counts are never negative, also after a reload. */
+export interface Sample {
+  /** The time by `Clock.nowMs`. */
+  readonly atMs: number
+  readonly wallMs: number
+  /** The time since the last sample: a second, or more if HAProxy has not answered in between. */
+  readonly spanMs: number
+  /** By name. Has all pools. */
+  readonly pools: ReadonlyMap<string, PoolSample>
+  /** A server that is left out is idle, unless `serverSpanMs` is 0. */
+  readonly servers: readonly ServerSample[]
+  /** The time that `servers` covers. 0 if they were not read: beyond 200 servers, only some samples have them. */
+  readonly serverSpanMs: number
+  /** True if HAProxy has a new worker. `servers` then lacks the requests of the old one. */
+  readonly isReloaded: boolean
+  readonly backups: readonly BackupServer[]
+  /** Requests that have ended before their answer was complete. Empty without an access log. */
+  readonly earlyEnds: readonly AccessRecord[]
+  /** Answers that did not fail. Undefined without an access log. */
+  readonly timed: readonly TimedAnswer[] | undefined
+  /** True if `timed` and the `failures` of pools come from only a part of the log. */
+  readonly isSampled: boolean
+  /** Defined in every third sample. */
+  readonly visitors?: NotableVisitors | undefined
+}
+
+/** The sum of all backends of a pool. In mode tcp, a connection counts as a request. */
+export interface PoolSample {
+  /** Requests that have begun. */
+  readonly requests: number
+  /** Answers that a client has got, from a server or from HAProxy, with any status. */
+  readonly answers: number
+  /** Answers with a status 5xx. In mode tcp: connections that no server took. */
+  readonly errors: number
+  /** Requests whose client has left before the end of the answer. */
+  readonly clientAborts: number
+  /** Requests that have failed in a visitor's eyes: with an error, without an answer, or with a broken one. */
+  readonly failed: number
+  /** The part of `failed` whose clients have given up. */
+  readonly abandoned: number
+  /** Status, path and server of failed requests, the most frequent first. They can come a sample late. */
+  readonly failures: readonly Failure[]
+  /** Requests and tunnels that are open now, also requests that wait. */
+  readonly open: number
+  /** The same in workers from before a reload. It can be some seconds old. */
+  readonly openInOldWorkers: number
+  /** Requests that wait now, because all servers have reached their `maxconn`. */
+  readonly queued: number
+  /** Requests that wait now, because the pool has no server. */
+  readonly waiting: number
+  /** True if a request has waited because the pool had no server. */
+  readonly hasWaited: boolean
+  /** Servers that take new requests. */
+  readonly ready: number
+  /** The mean time until an answer began, over the last 1,024 requests. 0 without a request in this sample. */
+  readonly meanMs: number
+}
+
+export const NO_REQUESTS: PoolSample = {
+  requests: 0,
+  answers: 0,
+  errors: 0,
+  clientAborts: 0,
+  failed: 0,
+  abandoned: 0,
+  failures: [],
+  open: 0,
+  openInOldWorkers: 0,
+  queued: 0,
+  waiting: 0,
+  hasWaited: false,
+  ready: 0,
+  meanMs: 0,
+}
+
+/** One address in all backends of a pool. */
+export interface ServerSample {
+  readonly pool: string
+  /** `ip:port` */
+  readonly address: string
+  /** Requests that HAProxy has sent to the server (`stot`). */
+  readonly requests: number
+  /** Answers that have begun, with any status (`hrsp_*`). In mode tcp: connections. */
+  readonly answers: number
+  /** The part of `answers` with a status 5xx. */
+  readonly errors: number
+  /** Answers that were invalid, broke off or timed out (`eresp`). */
+  readonly broken: number
+  /** Requests that have failed because no connection came about (`econ`). */
+  readonly connectErrors: number
+  /** Requests that HAProxy has tried again (`wretr`). */
+  readonly retries: number
+  /** Requests whose client has left after the server got them (`cli_abrt`). */
+  readonly clientAborts: number
+  /** How often failed checks or connections have taken the server out (`chkdown`). */
+  readonly downs: number
+  /** Requests and tunnels that are open now (`scur`). */
+  readonly open: number
+  /**
+   * The part of `open` that waits for no answer: tunnels, answers that have begun, and connections of mode tcp.
+   * Beyond 500 open sessions, it can be some seconds old.
+   */
+  readonly long: number
+  /** The part of `long` that are tunnels of mode http, such as WebSockets. */
+  readonly tunnels: number
+  /** Requests that wait now, and that only this server can take (`qcur`). */
+  readonly queued: number
+  /** The mean time until an answer began, over the last 1,024 requests, however old they are (`rtime`). */
+  readonly meanMs: number
+  /** The mean time of the answers in this sample, from the access log. Undefined if the log has none. */
+  readonly recentMs?: number | undefined
+  /** The servers in HAProxy that have this address, by their names there. */
+  readonly backends: readonly {
+    readonly backend: string
+    readonly server: string
+    readonly requests: number
+    readonly open: number
+    readonly long: number
+    /** Requests that the client has not sent to their end. They are not in `long`. */
+    readonly uploads: number
+    /** Undefined without a limit. */
+    readonly maxconn: number | undefined
+    /** The server is up, but its last health check has timed out. */
+    readonly isCheckLate?: boolean
+  }[]
+}
+
+/** A server that HAProxy uses only while its pool has no other one. */
+export interface BackupServer {
+  readonly pool: string
+  readonly name: string
+  readonly address: string | undefined
+  readonly isUp: boolean
+  /** The requests that it has answered in `serverSpanMs`. */
+  readonly requests: number
+}
+
+/** An answer in the access log. It stands for `weight` answers. */
+export interface TimedAnswer {
+  readonly pool: string
+  /** The server's `ip:port`. */
+  readonly address: string | undefined
+  readonly ms: number
+  readonly bucket: number
+  /** The method and the path. Only for a slow answer. */
+  readonly slow?: Pick<Failure, 'method' | 'path'> | undefined
+  readonly weight: number
+}
+
+/** Returns the requests a second of all pools. */
+export function rateOf({ pools, spanMs }: Sample): number {
+  return perSecond(sumOf([...pools.values()], 'requests'), spanMs)
+}
+
+/** Rounds to tenths. A span that is a little short counts as a second, so that 1 request is not shown as 1.1. */
+export function perSecond(count: number, spanMs: number): number {
+  return Math.round((count / Math.max(1, spanMs / 1_000)) * 10) / 10
+}

@@ -1,0 +1,106 @@
+import type { Figures } from '../../cluster/api/index.ts'
+import { sumOf } from '../../base/tools/index.ts'
+import type { Failure } from './failures.ts'
+import { addTo, type Histogram } from './histogram.ts'
+import type { TimedAnswer } from './sample.ts'
+
+/** A share of failed requests needs this many requests. */
+export const RECENT_REQUESTS_MIN = 20
+/** With fewer answers, the 95 % would be the slowest answer or two. */
+const RECENT_ANSWERS_MIN = 50
+const RECENT_MS = { min: 10_000, max: 3_600_000 }
+/** A server can answer with any status, and each would be a series in Prometheus. */
+const FAILURE_KINDS_MAX = 30
+
+export const NO_TRAFFIC: Figures = { requests: 0, failed: 0, waiting: 0 }
+
+interface Counts {
+  readonly requests: number
+  readonly failed: number
+  /** Answers with a status 5xx. */
+  readonly errors: number
+  /** Only servers have these two. */
+  readonly connectErrors?: number
+  readonly broken?: number
+}
+
+/** The traffic of a server, of a pool, or of all pools: its last sample, its last seconds, and its totals. */
+export class Series {
+  /** The rates of the last sample. */
+  figures = NO_TRAFFIC
+  /** HAProxy's mean answer time of a server, however old it is. */
+  meanMs = 0
+  /** The counts since the series began. */
+  readonly totals = { requests: 0, failed: 0, errors: 0, connectErrors: 0, broken: 0, timesSumMs: 0 }
+  /** The answer times since the series began. */
+  readonly times: Histogram = new Map()
+  /** The failed requests since the series began, by status and code. */
+  readonly failures = new Map<string, Pick<Failure, 'status' | 'code' | 'count'>>()
+  /** The oldest is first, in both lists. */
+  #counts: readonly { atMs: number; count: number; failed: number }[] = []
+  #answers: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
+
+  addCounts(atMs: number, counts: Counts): void {
+    const { requests, failed } = counts
+    for (const name of ['requests', 'failed', 'errors', 'connectErrors', 'broken'] as const)
+      this.totals[name] += counts[name] ?? 0
+    if (requests === 0) return
+    this.#counts = recentOf(
+      [...this.#counts, { atMs, count: requests, failed }],
+      RECENT_REQUESTS_MIN,
+      atMs,
+    )
+  }
+
+  addAnswers(atMs: number, answers: readonly Pick<TimedAnswer, 'ms' | 'bucket' | 'weight'>[]): void {
+    if (answers.length === 0) return
+    for (const { bucket, ms, weight } of answers) {
+      addTo(this.times, [[bucket, weight]])
+      this.totals.timesSumMs += ms * weight
+    }
+    const added = answers.map(({ bucket, weight }) => ({ atMs, count: 1 as const, bucket, weight }))
+    this.#answers = recentOf([...this.#answers, ...added], RECENT_ANSWERS_MIN, atMs)
+  }
+
+  addFailures(failures: readonly Failure[]): void {
+    for (const { status, code, count } of failures) {
+      const key = `${status} ${code}`
+      const known = this.failures.get(key)
+      if (known !== undefined || this.failures.size < FAILURE_KINDS_MAX)
+        this.failures.set(key, { status, code, count: count + (known?.count ?? 0) })
+    }
+  }
+
+  /** Counts the requests of the last 10 s. A quiet series goes back until it has 20. */
+  recentRequests(nowMs: number): { requests: number; failed: number } {
+    const counts = recentOf(this.#counts, RECENT_REQUESTS_MIN, nowMs)
+    return { requests: sumOf(counts, 'count'), failed: sumOf(counts, 'failed') }
+  }
+
+  /**
+   * Returns the answer times of the last 10 s. A quiet series goes back until it has 50.
+   * @returns undefined without an answer in the last hour
+   */
+  recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
+    const answers = recentOf(this.#answers, RECENT_ANSWERS_MIN, nowMs)
+    if (answers[0] === undefined) return undefined
+    const counts = answers.map(({ bucket, weight }) => [bucket, weight] as const)
+    const windowMs = Math.max(RECENT_MS.min, Math.round(nowMs - answers[0].atMs))
+    return { times: addTo(new Map(), counts), windowMs }
+  }
+}
+
+/** Returns the entries of the last 10 s, and as many of the last hour as are needed for `countMin`. */
+function recentOf<T extends { readonly atMs: number; readonly count: number }>(
+  entries: readonly T[],
+  countMin: number,
+  nowMs: number,
+): T[] {
+  let newer = 0
+  const lastOld = entries.findLastIndex(({ atMs, count }) => {
+    const isOld = nowMs - atMs >= (newer < countMin ? RECENT_MS.max : RECENT_MS.min)
+    newer += count
+    return isOld
+  })
+  return entries.slice(lastOld + 1)
+}

@@ -1,0 +1,193 @@
+import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
+import type { Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
+import type { BackupServer, Sample, ServerSample } from './sample.ts'
+
+/** The questions to HAProxy. Each can throw a `RuntimeSocketError`. */
+export interface ServerSamplerDeps {
+  readonly balancer: Pick<Balancer, 'poolOfBackend'>
+  readonly serverCounters: () => Promise<{
+    readonly pid: number | undefined
+    readonly servers: readonly ServerCounters[]
+  }>
+  /** By `backend/server`. */
+  readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
+}
+
+/** The counters that only grow. The other fields tell how things are now. */
+const COUNTERS = [
+  'requests',
+  'answers',
+  'errors',
+  'broken',
+  'connectErrors',
+  'retries',
+  'clientAborts',
+  'downs',
+] as const
+/** Up to this many servers are read each second. A reading of 5,000 servers has 4 MB, and delays changes. */
+const SERVERS_PER_SECOND = 200
+/** While no pool has traffic, the servers are read only once in this many seconds. */
+const IDLE_SECONDS = 5
+/** HAProxy lists about this many sessions a second. A longer list is asked for less often. */
+const SESSIONS_PER_SECOND = 500
+/** The server in which requests wait while a pool has no other. */
+const QUEUE = 'muster_queue'
+
+type OfServers = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
+type Change = ServerCounters & { readonly pool: string }
+
+/** Turns the counters of HAProxy's servers into one sample for each address of a pool. */
+export class ServerSampler {
+  readonly #deps: ServerSamplerDeps
+  /** The keys of `rows` are `backend/server`. */
+  #last: { readonly pid: number | undefined; readonly rows: Map<string, ServerCounters> } | undefined
+  #readAtMs = Number.NEGATIVE_INFINITY
+  #serverCount = 0
+  #backups: readonly BackupServer[] = []
+  /** The time up to which samples have told the traffic of servers. */
+  #toldUntilMs: number | undefined
+  #hasUntoldTraffic = false
+  #long: ReadonlyMap<string, LongSessions> = new Map()
+  #listedAtMs = Number.NEGATIVE_INFINITY
+  /** True if sessions have begun, got an answer or ended since HAProxy has listed them. */
+  #isListOutdated = true
+
+  constructor(deps: ServerSamplerDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Call this each second. It asks HAProxy only if that is due. The first call counts no traffic.
+   * @param hasTraffic a pool has had requests since the last call
+   */
+  async read(nowMs: number, hasTraffic: boolean): Promise<OfServers> {
+    this.#hasUntoldTraffic ||= hasTraffic
+    const secondsMin = Math.max(
+      this.#serverCount / SERVERS_PER_SECOND,
+      this.#hasUntoldTraffic ? 0 : IDLE_SECONDS,
+    )
+    const isDue = Math.round((nowMs - this.#readAtMs) / 1_000) >= secondsMin
+    const found = isDue ? await this.#ask(nowMs).catch(ignoreHaproxyError) : undefined
+    const unread = { servers: [], isReloaded: false, backups: this.#backups }
+    if (found === undefined && this.#hasUntoldTraffic) return { ...unread, serverSpanMs: 0 }
+    const serverSpanMs = Math.round(nowMs - (this.#toldUntilMs ?? nowMs))
+    this.#toldUntilMs = nowMs
+    this.#hasUntoldTraffic = found?.servers.some(({ open }) => open > 0) ?? false
+    return { ...(found ?? unread), serverSpanMs }
+  }
+
+  async #ask(nowMs: number): Promise<Omit<OfServers, 'serverSpanMs'>> {
+    const { pid, servers: all } = await this.#deps.serverCounters()
+    const rows = new Map(all.map(row => [nameOf(row), row]))
+    const before = this.#last ?? { pid, rows }
+    this.#last = { pid, rows }
+    const isReloaded = before.pid !== pid
+    const changes = all.flatMap(row => {
+      const pool = this.#deps.balancer.poolOfBackend(row.backend)
+      const earlier = isReloaded ? undefined : before.rows.get(nameOf(row))
+      const change = changeSince(earlier, row)
+      this.#isListOutdated ||= change.requests + change.answers > 0 || row.open !== earlier?.open
+      return pool === undefined || row.server === QUEUE ? [] : { pool, ...change }
+    })
+    await this.#listSessions(changes, nowMs, isReloaded)
+    const used = changes.filter(change => !isFree(change))
+    const groups = groupBy(used, ({ pool, address }) => `${pool} ${address}`)
+    const backups = backupsIn(changes)
+    this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
+    this.#readAtMs = nowMs
+    this.#serverCount = groups.size
+    return { servers: [...groups.values()].map(group => this.#sampleOf(group)), isReloaded, backups }
+  }
+
+  async #listSessions(rows: readonly ServerCounters[], nowMs: number, isReloaded: boolean) {
+    const isAnyOpen = rows.some(({ isHttp, open }) => isHttp && open > 0)
+    if (!isAnyOpen || isReloaded) this.#long = new Map()
+    const seconds = Math.round((nowMs - this.#listedAtMs) / 1_000)
+    const isDue = isReloaded || seconds * SESSIONS_PER_SECOND >= sumOf(rows, 'open')
+    if (!isAnyOpen || !isDue || !this.#isListOutdated) return
+    this.#listedAtMs = nowMs
+    // With too many sessions the list fails. The counters are needed all the more then.
+    const long = await this.#deps.longSessions().catch(ignoreHaproxyError)
+    this.#long = long ?? this.#long
+    this.#isListOutdated = long === undefined
+  }
+
+  #sampleOf(rows: readonly Change[]): ServerSample {
+    const { pool, address } = rows[0] as Change
+    const sessions = rows.map(row => {
+      const { tunnels = 0, streams = 0 } = this.#long.get(nameOf(row)) ?? {}
+      return row.isHttp
+        ? { tunnels: Math.min(row.open, tunnels), long: Math.min(row.open, tunnels + streams) }
+        : { tunnels: 0, long: row.open }
+    })
+    return {
+      pool,
+      address,
+      ...countersOf(name => sumOf(rows, name)),
+      open: sumOf(rows, 'open'),
+      long: sumOf(sessions, 'long'),
+      tunnels: sumOf(sessions, 'tunnels'),
+      queued: sumOf(rows, 'queued'),
+      meanMs: meanMsOf(rows),
+      backends: rows.map(({ backend, server, requests, open, maxconn, isCheckLate }, i) => ({
+        backend,
+        server,
+        requests,
+        open,
+        long: sessions[i]?.long ?? 0,
+        uploads: this.#long.get(`${backend}/${server}`)?.uploads ?? 0,
+        maxconn,
+        ...(isCheckLate && { isCheckLate }),
+      })),
+    }
+  }
+}
+
+/** Returns the row with the growth of its counters. @param earlier undefined for a server that is new in this worker */
+function changeSince(earlier: ServerCounters | undefined, row: ServerCounters): ServerCounters {
+  const isNew = earlier === undefined || earlier.requests > row.requests
+  if (isNew) return row
+  // A slot keeps its counters when it gets another address. The new server is not blamed for the last errors of the old one.
+  const isMixed = earlier.address !== row.address && !(isInMaintenance(earlier) && earlier.open === 0)
+  return { ...row, ...countersOf(name => (isMixed ? 0 : Math.max(0, row[name] - earlier[name]))) }
+}
+
+function backupsIn(changes: readonly Change[]): BackupServer[] {
+  const rows = changes.filter(({ isBackup }) => isBackup)
+  return [...groupBy(rows, ({ pool, server }) => `${pool} ${server}`).values()].map(same => {
+    const { pool, server: name, address, status } = same[0] as Change
+    const isUp = /^(UP|no check)/.test(status)
+    return { pool, name, address: address || undefined, isUp, requests: sumOf(same, 'answers') }
+  })
+}
+
+/** A free slot keeps the address of its last server. */
+function isFree(change: ServerCounters): boolean {
+  return isInMaintenance(change) && change.open === 0 && COUNTERS.every(name => change[name] === 0)
+}
+
+function isInMaintenance({ status }: ServerCounters): boolean {
+  return status.startsWith('MAINT')
+}
+
+/** Weights each backend by its answers. Without answers, the slowest one counts. */
+function meanMsOf(rows: readonly ServerCounters[]): number {
+  const answers = sumOf(rows, 'answers')
+  if (answers === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
+  return Math.round(rows.reduce((sum, row) => sum + row.meanMs * row.answers, 0) / answers)
+}
+
+function countersOf(valueOf: (name: (typeof COUNTERS)[number]) => number) {
+  const entries = COUNTERS.map(name => [name, valueOf(name)])
+  return Object.fromEntries(entries) as Record<(typeof COUNTERS)[number], number>
+}
+
+function nameOf({ backend, server }: ServerCounters): string {
+  return `${backend}/${server}`
+}
+
+/** The counts of pools are of use also without those of servers. */
+function ignoreHaproxyError(failure: unknown): undefined {
+  if (!(failure instanceof MusterError)) throw failure
+  return undefined
+}

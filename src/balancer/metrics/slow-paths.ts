@@ -1,0 +1,40 @@
+/** Slow requests, grouped by their method and path. Visitors choose the paths, so all of it is limited. */
+import { groupBy, sumOf } from '../../base/tools/index.ts'
+import * as z from 'zod'
+import { shown, whole } from './failures.ts'
+
+/** The slow answers to one method and path. */
+export interface SlowPath {
+  readonly method: string
+  readonly path: string
+  readonly count: number
+  /** The sum of their answer times, and the longest one. */
+  readonly totalMs: number
+  readonly maxMs: number
+}
+
+/** An answer is slow from this time. Quicker ones need no path, which saves most of the work. */
+export const SLOW_MS = 250
+
+/** Writes a slow path as a list of its values. */
+export function slowPathJson({ method, path, count, totalMs, maxMs }: SlowPath) {
+  return [method, path, ...[count, totalMs, maxMs].map(Math.floor)]
+}
+
+/** Reads the result of `slowPathJson`. */
+export const SlowPathJson = z
+  .tuple([shown, shown, whole, whole, whole])
+  .transform(
+    ([method, path, count, totalMs, maxMs]): SlowPath => ({ method, path, count, totalMs, maxMs }),
+  )
+
+/** Adds up the answers of each path. Keeps the paths for which visitors have waited longest in all. */
+export function mergeSlowPaths(paths: readonly SlowPath[], countMax: number): SlowPath[] {
+  const merged = [...groupBy(paths, ({ method, path }) => `${method} ${path}`).values()].map(same => ({
+    ...(same[0] as SlowPath),
+    count: sumOf(same, 'count'),
+    totalMs: sumOf(same, 'totalMs'),
+    maxMs: Math.max(...same.map(({ maxMs }) => maxMs)),
+  }))
+  return merged.sort((a, b) => b.totalMs - a.totalMs).slice(0, countMax)
+}

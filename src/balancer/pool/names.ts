@@ -1,0 +1,59 @@
+import { formatAddress, parseHostPort } from '../../base/tools/index.ts'
+
+export interface NamedServer {
+  readonly pool: string
+  /** The member's name, or `member:port` if the member has several servers in the pool. */
+  readonly name: string
+  readonly ip: string
+  readonly port: number
+}
+
+/** @param address `ip:port` */
+export function toNamedServer(pool: string, name: string, address: string): NamedServer {
+  const { host: ip, port } = parseHostPort(address, 0) ?? { host: address, port: 0 }
+  return { pool, name, ip, port }
+}
+
+/**
+ * Tells whether `name` means this server in a drain record. Agents of all versions must agree.
+ */
+export function isRecordName(name: string, server: NamedServer): boolean {
+  return [server.name, memberOf(server), formatAddress(server)].includes(name)
+}
+
+/** Tells whether a typed name, for example `10.0.0.2` or `web/web-2`, means this server. */
+export function matchesName(typed: string, server: NamedServer): boolean {
+  const name = typed.startsWith(`${server.pool}/`) ? typed.slice(server.pool.length + 1) : typed
+  return isRecordName(name, server) || [`${memberOf(server)}:${server.port}`, server.ip].includes(name)
+}
+
+/**
+ * Converts a typed name to the name for drain records and journal searches.
+ * @returns `server`: the converted name, or the typed one if it is unknown or ambiguous. `pool`:
+ *   the typed pool, left out if the member is only in this pool
+ */
+export function resolveServer(
+  typed: string,
+  servers: readonly NamedServer[],
+): { readonly server: string; readonly pool?: string } {
+  const [, pool, name = typed] = /^([\w-]{1,48})\/(.+)$/.exec(typed) ?? []
+  const inPool = servers.filter(server => pool === undefined || server.pool === pool)
+  const matches = inPool.filter(server => matchesName(name, server))
+  const members = new Set(matches.map(memberOf))
+  const isOfMember = (server: NamedServer) => members.has(memberOf(server))
+  // The member's name is enough if all its servers match. Otherwise an address is needed.
+  const isWholeMember = members.size === 1 && inPool.filter(isOfMember).length === matches.length
+  const candidates = isWholeMember ? members : new Set(matches.map(formatAddress))
+  const [onlyCandidate] = candidates.size === 1 ? candidates : []
+  const needsPool =
+    matches.length === 0 || servers.some(server => isOfMember(server) && server.pool !== pool)
+  return {
+    server: matches.some(server => isRecordName(name, server)) ? name : (onlyCandidate ?? name),
+    ...(pool !== undefined && needsPool ? { pool } : {}),
+  }
+}
+
+/** Returns the name of a server's member: `web-2` for `web-2` and for `web-2:3001`. */
+export function memberOf({ name, port }: Pick<NamedServer, 'name' | 'port'>): string {
+  return name.endsWith(`:${port}`) ? name.slice(0, -`:${port}`.length) : name
+}

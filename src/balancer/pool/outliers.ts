@@ -1,0 +1,404 @@
+/**
+ * Outlier detection: judges the servers of a pool by their answers, and compares each with the others.
+ * The idea and the words are Envoy's. docs/decisions/0046 says where Muster differs.
+ */
+import { backoffMs, sumOf } from '../../base/tools/index.ts'
+
+/** A server's traffic since the last sample. */
+export interface Traffic {
+  readonly requests: number
+  /** Answers that have begun, with any status. So a WebSocket or an event stream counts at its start. */
+  readonly answers: number
+  /** Answers with 5xx. */
+  readonly errors: number
+  /** Requests that the server has cut off, or has not answered within `timeouts.server`. */
+  readonly broken: number
+  /** Requests and tunnels that are open now. */
+  readonly open: number
+  /** The mean time until an answer began, ms, over the last 1024 requests. */
+  readonly meanMs: number
+  /** The mean time of the answers since the last sample, ms. Undefined if it is not known. */
+  readonly recentMs?: number | undefined
+}
+
+export const NO_TRAFFIC: Traffic = { requests: 0, answers: 0, errors: 0, broken: 0, open: 0, meanMs: 0 }
+
+/** True if a server answers, and has enough requests to fill a backlog of connections. Python's `socketserver` has 5 places. */
+export function isBusy({ answers, open }: Traffic): boolean {
+  return answers > 0 && open >= 5
+}
+
+/** A server that takes traffic, or is ejected. */
+export interface SampledServer {
+  readonly key: string
+  readonly traffic: Traffic
+  /** HAProxy's health check waits for this server now. */
+  readonly isChecking?: boolean | undefined
+}
+
+export interface OutlierSettings {
+  /** The pool's `check.timeout` and `timeouts.server`, ms. */
+  readonly checkMs: number
+  readonly serverMs: number
+  /** A visitor can choose his server, by a cookie or a hash. So he can make any server look worse than its peers. */
+  readonly canVisitorsChoose?: boolean
+}
+
+export const OUTLIER_CAUSES = ['hung', 'failing'] as const
+
+/** The verdict about a server. `hung`: it holds requests, and answers none. `failing`: it answers errors. */
+export interface Outlier {
+  readonly cause: (typeof OUTLIER_CAUSES)[number]
+  /** False if the pool cannot spare the server, or if the others are no better. */
+  readonly isEjected: boolean
+  /** The fault has lasted, so only a new process will help. */
+  readonly isConfirmed: boolean
+}
+
+/** A silent server is probed after the pool's mean answer time, but not later than this. */
+const PROBE_AFTER_MS_MAX = 2_000
+/** The shortest and the longest wait for the answer to a probe. Samples are about 1 s apart. */
+const PROBE_MS_MIN = 900
+const PROBE_MS_MAX = 5_000
+/** Garbage collection or a slow page can block a server for seconds. After this time, it hangs. */
+const CONFIRM_MS_MIN = 10_000
+/** When a database comes back, or an overload ends, the servers answer within this time of each other. */
+const WITNESS_MS = 7_000
+/** Muster also probes this many good servers. They show whether the probe fails everywhere. */
+const WITNESSES = 2
+/** A server counts as answering for this long after a good answer. It is shorter than a confirmation takes. */
+const ANSWERING_MS = 5_000
+/** Fewer errors say nothing. Envoy's `consecutive_5xx` has the same default. */
+const ERRORS_MIN = 5
+/** Above this number of errors, all counts are halved. So a long outage of all servers is soon forgotten. */
+const ERRORS_MAX = 200
+/** The two-proportion z-test must give 4 standard deviations. Chance does that once in 30,000 tests. */
+const Z_SQUARED_MIN = 16
+/** A server stays if its good answers reach this share of the mean of its peers. Its errors do not matter then. */
+const GOOD_SHARE_MAX = 0.6
+/** The first ejection for errors. Each further one in a row is twice as long. */
+const EJECTION = { minMs: 10_000, maxMs: 60_000 }
+/** A server whose probe also fails is tried again after this time. After this time without an ejection, its count begins at 0. */
+const RETRY_MS = 5 * 60_000
+/** So many ejections without a good answer between them confirm the fault. */
+const EJECTIONS_TO_CONFIRM = 3
+
+/** The requests of one server and of its peers in the same time. */
+interface Comparison {
+  bad: number
+  good: number
+  peersBad: number
+  peersGood: number
+}
+
+/** A time in which a server has had requests, and has given no answer. */
+interface Silence extends Comparison {
+  readonly sinceMs: number
+}
+
+/** A fault that is being watched. A peer is its witness if it has passed a probe since. */
+interface Suspicion {
+  readonly sinceMs: number
+  witnessedAtMs?: number
+}
+
+interface History {
+  meanMs: number
+  /** Requests that wait for their answer. An answered probe excuses those that are there: they may be long polls. */
+  unanswered: number
+  excused: number
+  silence: Silence | undefined
+  /** Defined while a probe waits, and nothing is answered. */
+  probing: Suspicion | undefined
+  didProbeFail: boolean
+  /** Defined while at least a third of the server's answers are errors. */
+  errors: Comparison | undefined
+  /** Errors since the last sample in which most answers were good. */
+  errorsInARow: number
+  /** An ejection for a fixed time. It is for faults that a probe may not show. */
+  ejection: (Suspicion & { readonly cause: Outlier['cause']; readonly untilMs: number }) | undefined
+  ejections: number
+  ejectionsWithoutGood: number
+  lastEjectedMs: number
+  lastGoodMs: number
+  verdict: Outlier | undefined
+}
+
+/**
+ * Finds the outliers of one pool. Pure: the owner gives it a sample each second, and probes the servers that it names.
+ * It never ejects the last server, or more than half of the servers.
+ */
+export class Outliers {
+  readonly #histories = new Map<string, History>()
+  #witnesses: readonly History[] = []
+
+  /** Returns the servers that need a probe now. A probe is a request that waits for its answer, however long that takes. */
+  probed(): string[] {
+    const isProbed = (history: History) =>
+      (history.probing ?? history.ejection) !== undefined || this.#witnesses.includes(history)
+    return [...this.#histories].flatMap(([key, history]) => (isProbed(history) ? key : []))
+  }
+
+  /** True if the server is no outlier, and has given a good answer in the last seconds. */
+  isAnswering(key: string, nowMs: number): boolean {
+    const history = this.#histories.get(key)
+    if (history === undefined || history.verdict !== undefined) return false
+    return nowMs - history.lastGoodMs < ANSWERING_MS
+  }
+
+  verdictOf(key: string): Outlier | undefined {
+    return this.#histories.get(key)?.verdict
+  }
+
+  /** Forgets a server that has left the pool. The next one at its address is another process. */
+  forget(key: string): void {
+    this.#histories.delete(key)
+  }
+
+  /** Takes a sample of all servers, and judges them. Servers that are not listed are forgotten. */
+  sample(servers: readonly SampledServer[], settings: OutlierSettings, nowMs: number): void {
+    const keys = new Set(servers.map(({ key }) => key))
+    for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
+    for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
+    const limits = limitsOf([...this.#histories.values()], settings)
+    const all = servers.map(server => ({
+      ...server,
+      history: this.#histories.get(server.key) as History,
+    }))
+    const total = countsOf(
+      all.filter(({ history }) => !isEjected(history)).map(({ traffic }) => traffic),
+    )
+    for (const { history, traffic, isChecking = false } of all) {
+      const peers = isEjected(history) ? total : without(total, countsOf([traffic]))
+      if (traffic.answers > traffic.errors) history.lastGoodMs = nowMs
+      countErrors(history, traffic, peers)
+      if (limits.canVisitorsChoose && history.lastGoodMs === nowMs) acquit(history, nowMs)
+      countSilence(history, traffic, peers, nowMs)
+      const isOverdue =
+        history.unanswered > history.excused &&
+        nowMs - (history.silence?.sinceMs ?? nowMs) >= limits.probeAfterMs
+      if (traffic.answers === 0 && (isOverdue || isChecking)) history.probing ??= { sinceMs: nowMs }
+    }
+    this.#judge(limits, nowMs)
+  }
+
+  /** Records that a server has reacted to a probe. Even a refused connection shows that nothing hangs. */
+  recordProbe(key: string, isError: boolean, nowMs: number): void {
+    const history = this.#histories.get(key)
+    if (history === undefined) return
+    history.probing = undefined
+    history.excused = history.unanswered
+    history.didProbeFail = isError
+    if (history.verdict !== undefined) return
+    for (const { probing, ejection } of this.#histories.values()) {
+      if (probing !== undefined) probing.witnessedAtMs ??= nowMs
+      if (ejection !== undefined && !isError) ejection.witnessedAtMs ??= nowMs
+    }
+  }
+
+  #judge(limits: Limits, nowMs: number): void {
+    const all = [...this.#histories.values()]
+    const isWell = (history: History) =>
+      history.ejection === undefined &&
+      history.errorsInARow < ERRORS_MIN &&
+      silentMsOf(history, nowMs) < limits.probeMs
+    const wellCount = all.filter(isWell).length
+    const peerCount = all.filter(history => !isEjected(history)).length - 1
+    let ejectionsLeft = Math.floor(all.length / 2)
+    // The servers that are out already come first, so that the others do not take their place.
+    for (const history of all.toSorted((a, b) => Number(isEjected(b)) - Number(isEjected(a)))) {
+      const mayEject = ejectionsLeft > 0 && wellCount > (isWell(history) ? 1 : 0)
+      if (history.ejection !== undefined && (!mayEject || hasServedItsTime(history, nowMs)))
+        endEjection(history, nowMs)
+      else if (mayEject) history.ejection ??= ejectionOf(history, peerCount, limits, nowMs)
+      history.verdict = hangOf(history, mayEject, limits, nowMs) ?? timedVerdictOf(history, nowMs)
+      if (isEjected(history)) ejectionsLeft--
+    }
+    const needsWitness = all.some(
+      ({ verdict, probing, ejection }) =>
+        verdict !== undefined && (ejection ?? probing)?.witnessedAtMs === undefined,
+    )
+    this.#witnesses = needsWitness ? all.filter(isWell).slice(0, WITNESSES) : []
+  }
+}
+
+type Limits = ReturnType<typeof limitsOf>
+
+/** A pool of slow pages gets more time. */
+function limitsOf(
+  all: readonly History[],
+  { checkMs, serverMs, canVisitorsChoose = false }: OutlierSettings,
+) {
+  const measured = all.filter(({ meanMs }) => meanMs > 0)
+  const meanMs = sumOf(measured, 'meanMs') / Math.max(1, measured.length)
+  return {
+    probeAfterMs: Math.min(PROBE_AFTER_MS_MAX, Math.floor(meanMs / 1_000) * 1_000),
+    probeMs: Math.max(PROBE_MS_MIN, checkMs, Math.min(PROBE_MS_MAX, 2 * meanMs)),
+    stallMs: Math.max(PROBE_AFTER_MS_MAX, 3 * meanMs),
+    confirmMs: Math.max(CONFIRM_MS_MIN, checkMs, Math.min(serverMs, 3 * meanMs)),
+    serverMs,
+    canVisitorsChoose,
+  }
+}
+
+/** Judges a server that does not answer its probe. Its ejection ends with its first answer. */
+function hangOf(
+  history: History,
+  mayEject: boolean,
+  limits: Limits,
+  nowMs: number,
+): Outlier | undefined {
+  const silentMs = silentMsOf(history, nowMs)
+  if (silentMs < limits.probeMs) return undefined
+  if (silentMs < limits.confirmMs)
+    return mayEject ? { cause: 'hung', isEjected: true, isConfirmed: false } : undefined
+  // Without a witness, the probe may wait for a database, and would do so on any server.
+  const witnessedAtMs = history.probing?.witnessedAtMs
+  const isEjected = mayEject && witnessedAtMs !== undefined
+  const isConfirmed = isEjected ? nowMs - witnessedAtMs >= WITNESS_MS : silentMs >= limits.serverMs
+  return { cause: 'hung', isEjected, isConfirmed }
+}
+
+function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
+  const { ejection, ejectionsWithoutGood } = history
+  if (ejection === undefined) return undefined
+  const hasLasted = nowMs - ejection.sinceMs >= CONFIRM_MS_MIN && failsAlone(history)
+  const isConfirmed = hasLasted || ejectionsWithoutGood >= EJECTIONS_TO_CONFIRM
+  return { cause: ejection.cause, isEjected: true, isConfirmed }
+}
+
+/** Begins an ejection if the server's errors or its unanswered requests are too many, compared with its peers. */
+function ejectionOf(
+  history: History,
+  peerCount: number,
+  { stallMs, canVisitorsChoose }: Limits,
+  nowMs: number,
+): History['ejection'] {
+  const { errors, silence, excused } = history
+  const isFailing = errors !== undefined && isWorse(errors, peerCount)
+  // The server answers its probe, but no visitor. Its connections to a database may all be stuck.
+  const isStalled =
+    silence !== undefined &&
+    excused > 0 &&
+    nowMs - silence.sinceMs >= stallMs &&
+    isWorse(silence, peerCount)
+  if (!isFailing && !isStalled) return undefined
+  if (nowMs - history.lastEjectedMs > RETRY_MS) history.ejections = 0
+  const forMs = backoffMs(EJECTION, history.ejections)
+  history.ejections++
+  // A visitor who leaves before each answer makes his server look stalled.
+  if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
+  history.didProbeFail = false
+  return { cause: isFailing ? 'failing' : 'hung', sinceMs: nowMs, untilMs: nowMs + forMs }
+}
+
+function hasServedItsTime(history: History, nowMs: number): boolean {
+  const { sinceMs = 0, untilMs = 0 } = history.ejection ?? {}
+  return nowMs >= (failsAlone(history) ? sinceMs + RETRY_MS : untilMs)
+}
+
+/** True if the server's probe gets an error, and that of a peer does not. */
+function failsAlone({ didProbeFail, ejection }: History): boolean {
+  return didProbeFail && ejection?.witnessedAtMs !== undefined
+}
+
+/** A good answer outweighs any errors that a visitor may have asked for. Only the probe is Muster's own evidence. */
+function acquit(history: History, nowMs: number): void {
+  history.errors = undefined
+  if (history.ejection !== undefined && !failsAlone(history)) endEjection(history, nowMs)
+}
+
+/** The next ejection needs new evidence. */
+function endEjection(history: History, nowMs: number): void {
+  history.ejection = history.errors = history.silence = undefined
+  history.errorsInARow = 0
+  history.lastEjectedMs = nowMs
+}
+
+/** Tells whether a server has more bad requests than chance explains, and too few good ones. */
+function isWorse({ bad, good, peersBad: signed, peersGood }: Comparison, peerCount: number): boolean {
+  if (bad < ERRORS_MIN || peersGood < ERRORS_MIN) return false
+  if (good > (GOOD_SHARE_MAX * peersGood) / peerCount) return false
+  const peersBad = Math.max(0, signed) // the peers may have answered requests from before
+  const [own, peers] = [bad + good, peersBad + peersGood]
+  const difference = bad / own - peersBad / peers
+  const pooled = (bad + peersBad) / (own + peers)
+  const variance = pooled * (1 - pooled) * (1 / own + 1 / peers)
+  return difference > 0 && difference ** 2 >= Z_SQUARED_MIN * variance
+}
+
+function countErrors(history: History, traffic: Traffic, peers: Counts): void {
+  const { bad, good } = countsOf([traffic])
+  if (good > 0) history.ejectionsWithoutGood = 0
+  if (bad > good) history.errorsInARow += bad
+  else if (good > 0) history.errorsInARow = 0
+  if (bad > 0) history.errors ??= { bad: 0, good: 0, peersBad: 0, peersGood: 0 }
+  const { errors } = history
+  if (errors === undefined) return
+  const kept = errors.bad > ERRORS_MAX ? 0.5 : 1
+  errors.bad = kept * errors.bad + bad
+  errors.good = kept * errors.good + good
+  errors.peersBad = kept * errors.peersBad + peers.bad
+  errors.peersGood = kept * errors.peersGood + peers.good
+  if (2 * errors.bad < errors.good) history.errors = undefined
+}
+
+function countSilence(history: History, traffic: Traffic, peers: Counts, nowMs: number): void {
+  const { requests, answers, open, meanMs } = traffic
+  if (meanMs > 0) history.meanMs = meanMs
+  history.unanswered += requests
+  if (answers > 0) {
+    history.unanswered = Math.max(0, Math.min(open, history.unanswered - answers))
+    history.excused = Math.min(history.excused, Math.max(0, history.unanswered - requests))
+    history.silence = history.probing = undefined
+    return
+  }
+  // A request counts also after its visitor has left, because nobody waits long for a server that hangs.
+  if (history.unanswered === 0) return
+  history.silence ??= { sinceMs: nowMs, bad: 0, good: 0, peersBad: 0, peersGood: 0 }
+  history.silence.bad += requests
+  history.silence.peersBad += peers.requests - peers.good
+  history.silence.peersGood += peers.good
+}
+
+type Counts = ReturnType<typeof countsOf>
+
+function countsOf(all: readonly Traffic[]) {
+  const errors = sumOf(all, 'errors')
+  return {
+    requests: sumOf(all, 'requests'),
+    bad: errors + sumOf(all, 'broken'),
+    good: sumOf(all, 'answers') - errors,
+  }
+}
+
+function without(all: Counts, part: Counts): Counts {
+  return { requests: all.requests - part.requests, bad: all.bad - part.bad, good: all.good - part.good }
+}
+
+function silentMsOf({ probing }: History, nowMs: number): number {
+  return probing === undefined ? 0 : nowMs - probing.sinceMs
+}
+
+function isEjected({ verdict }: History): boolean {
+  return verdict?.isEjected === true
+}
+
+function newHistory(): History {
+  return {
+    meanMs: 0,
+    unanswered: 0,
+    excused: 0,
+    silence: undefined,
+    probing: undefined,
+    didProbeFail: false,
+    errors: undefined,
+    errorsInARow: 0,
+    ejection: undefined,
+    ejections: 0,
+    ejectionsWithoutGood: 0,
+    lastEjectedMs: Number.NEGATIVE_INFINITY,
+    lastGoodMs: Number.NEGATIVE_INFINITY,
+    verdict: undefined,
+  }
+}

@@ -1,0 +1,136 @@
+import { groupBy } from '../../base/tools/index.ts'
+
+export interface SpeedSample {
+  readonly key: string
+  readonly pool: string
+  /** Average response time of the last 1024 answers, ms. */
+  readonly responseMs: number
+  /** Average response time since the last sample, ms. Undefined if it is not known. */
+  readonly recentMs?: number | undefined
+  /** Number of requests since the last sample. */
+  readonly requests: number
+}
+
+const COMPARE_EVERY_MS = 5_000
+/** This many slow comparisons in a row halve a server's traffic. This many good ones double it. */
+const SAMPLES_IN_A_ROW = 3
+const SHARE_MIN = 0.25
+/** A server with fewer new requests is not compared. */
+const REQUESTS_MIN = 20
+/** Smaller pools are not compared: if two servers differ, it is unclear which one is normal. */
+const SERVERS_MIN = 3
+/** A slow server takes three times as long as its pool's median, and at least 50 ms longer. */
+const SLOW_RATIO = 3
+const SLOW_MS = 50
+const GOOD_RATIO = 1.5 // a sample between both ratios is neither slow nor good
+const ROUNDING_MS = 1 // HAProxy gives response times in whole milliseconds
+
+interface History {
+  /** Requests since the server was last compared. */
+  requests: number
+  /** The highest `recentMs` since the last comparison. */
+  recentMsMax?: number | undefined
+  slowInARow: number
+  goodInARow: number
+  share: number
+}
+
+/**
+ * Gives less traffic to servers that are much slower than the others in their pool, until they
+ * are fast again. At most a third of a pool's servers get less traffic.
+ */
+export class SlowServers {
+  readonly #histories = new Map<string, History>()
+  #nextComparisonMs = Number.NEGATIVE_INFINITY
+
+  /** Takes a sample of all servers that take traffic. */
+  sample(samples: readonly SpeedSample[], nowMs: number): void {
+    const present = new Set(samples.map(({ key }) => key))
+    for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
+    for (const { key, requests, recentMs } of samples) {
+      const history: History = this.#histories.get(key) ?? {
+        requests: 0,
+        slowInARow: 0,
+        goodInARow: 0,
+        share: 1,
+      }
+      this.#histories.set(key, history)
+      history.requests += requests
+      if (recentMs !== undefined) history.recentMsMax = Math.max(recentMs, history.recentMsMax ?? 0)
+    }
+    if (nowMs < this.#nextComparisonMs) return
+    this.#nextComparisonMs = nowMs + COMPARE_EVERY_MS
+    for (const pool of groupBy(samples, sample => sample.pool).values()) this.#comparePool(pool)
+  }
+
+  /** Returns the part of its usual traffic that a server gets: 1, 0.5 or 0.25. */
+  shareOf(key: string): number {
+    return this.#histories.get(key)?.share ?? 1
+  }
+
+  #comparePool(samples: readonly SpeedSample[]): void {
+    if (samples.length < SERVERS_MIN) {
+      for (const { key } of samples) this.#histories.delete(key) // restores its full share
+      return
+    }
+    const busy = samples.filter(sample => this.#countRequests(sample) >= REQUESTS_MIN)
+    if (busy.length < SERVERS_MIN) return
+    const medianMs = medianOf(busy.map(({ responseMs }) => responseMs))
+    for (const { key, responseMs } of busy) this.#compare(key, responseMs, medianMs, samples)
+  }
+
+  /** Counts a server's requests since the last comparison, or over several if its share is reduced. */
+  #countRequests({ key }: SpeedSample): number {
+    const history = this.#histories.get(key) as History
+    const count = history.requests
+    if (history.share === 1 || count >= REQUESTS_MIN) history.requests = 0
+    return count
+  }
+
+  #compare(key: string, meanMs: number, medianMs: number, pool: readonly SpeedSample[]): void {
+    const history = this.#histories.get(key)
+    if (history === undefined) return
+    // The long average stays high for minutes after a slow time.
+    const responseMs = Math.min(meanMs, history.recentMsMax ?? meanMs)
+    history.recentMsMax = undefined
+    const isSlow = responseMs > SLOW_RATIO * medianMs && responseMs > medianMs + SLOW_MS
+    const isGood = responseMs <= GOOD_RATIO * medianMs + ROUNDING_MS
+    history.slowInARow = isSlow ? history.slowInARow + 1 : 0
+    history.goodInARow = isGood ? history.goodInARow + 1 : 0
+    const isSlowForLong = history.slowInARow >= SAMPLES_IN_A_ROW
+    if (isSlowForLong && history.share > SHARE_MIN && this.#mayHalve(key, pool)) {
+      history.share /= 2
+      history.slowInARow = 0
+    }
+    if (history.goodInARow >= SAMPLES_IN_A_ROW && history.share < 1) {
+      history.share *= 2
+      history.goodInARow = 0
+    }
+  }
+
+  #mayHalve(key: string, pool: readonly SpeedSample[]): boolean {
+    const slowOthers = pool.filter(sample => sample.key !== key && this.shareOf(sample.key) < 1).length
+    return slowOthers < Math.max(1, Math.floor(pool.length / 3))
+  }
+}
+
+/** The weights of a pool with a slow server are multiplied, as HAProxy takes no fractions. */
+const SCALE = 8
+const WEIGHT_MAX = 256
+
+/** Returns each server's weight for HAProxy, in proportion to `weight * share`. */
+export function scaledWeights(
+  servers: readonly { readonly weight: number; readonly share: number }[],
+): number[] {
+  if (servers.every(({ share }) => share === 1)) return servers.map(({ weight }) => weight)
+  const largest = Math.max(1, ...servers.map(({ weight }) => weight))
+  const scale = Math.max(1, Math.min(SCALE, Math.floor(WEIGHT_MAX / largest)))
+  return servers.map(({ weight, share }) =>
+    weight === 0 ? 0 : Math.max(1, Math.round(weight * scale * share)),
+  )
+}
+
+function medianOf(values: readonly number[]): number {
+  const sorted = [...values].sort((a, b) => a - b)
+  return sorted[Math.floor((sorted.length - 1) / 2)] ?? 0
+}

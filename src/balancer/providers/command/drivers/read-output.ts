@@ -1,0 +1,75 @@
+import { spawn } from 'node:child_process'
+import {
+  type Clock,
+  deferred,
+  formatAge,
+  hideSecrets,
+  quoteLine,
+} from '../../../../base/tools/index.ts'
+
+const OUTPUT_BYTES_MAX = 4 * 2 ** 20
+const ERROR_CHARS_MAX = 4_096
+
+interface OutputCall {
+  readonly command: string
+  /** Variables besides those of the agent. */
+  readonly env: Readonly<Record<string, string>>
+  readonly timeoutMs: number
+}
+
+/**
+ * Runs a command line with `sh`, and returns its standard output. At the end, its whole process group is killed.
+ * @throws if the exit status is not 0. The message has the last line of its standard error
+ */
+export async function readOutput(call: OutputCall, clock: Clock, signal: AbortSignal): Promise<string> {
+  signal.throwIfAborted()
+  const child = spawn('/bin/sh', ['-c', call.command], {
+    env: { ...process.env, ...call.env },
+    stdio: ['ignore', 'pipe', 'pipe'],
+    detached: true,
+  })
+  const { promise: ended, resolve, reject } = deferred<string>()
+  const chunks: Buffer[] = []
+  let bytes = 0
+  let errors = ''
+  const fail = (how: string) => {
+    const lastLine = quoteLine(hideSecrets(errors.trim().split('\n').at(-1) ?? ''))
+    reject(new Error(lastLine === undefined ? how : `${how}: ${lastLine}`))
+  }
+  const killGroup = () => {
+    try {
+      if (child.pid !== undefined) process.kill(-child.pid, 'SIGKILL')
+    } catch {
+      // The group has ended.
+    }
+  }
+  // If the agent has too many open files, the streams are undefined and an `error` event follows.
+  child.stdout?.on('data', (chunk: Buffer) => {
+    bytes += chunk.length
+    if (bytes > OUTPUT_BYTES_MAX) fail(`it prints more than ${OUTPUT_BYTES_MAX / 2 ** 20} MiB`)
+    else chunks.push(chunk)
+  })
+  child.stderr?.on('data', (chunk: Buffer) => {
+    errors = (errors + chunk.toString()).slice(-ERROR_CHARS_MAX)
+  })
+  child.on('error', reject)
+  child.on('exit', killGroup) // a program in the background would keep the pipes open
+  child.on('close', (status, killer) => {
+    if (status === 0) resolve(Buffer.concat(chunks).toString())
+    else fail(killer === null ? `it ends with status ${status}` : `it is killed by ${killer}`)
+  })
+  const timer = clock.after(call.timeoutMs, () =>
+    fail(`it has not ended within ${formatAge(call.timeoutMs)}, its timeout`),
+  )
+  const abort = () => fail('the agent has stopped it')
+  signal.addEventListener('abort', abort)
+  try {
+    return await ended
+  } finally {
+    timer.cancel()
+    signal.removeEventListener('abort', abort)
+    if (child.exitCode === null && child.signalCode === null) killGroup()
+    child.stdout?.destroy()
+    child.stderr?.destroy()
+  }
+}

@@ -1,0 +1,126 @@
+/** The provider `consul`: the instances of one service in Consul's catalog, with their health. */
+import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
+import type { From } from '../../pool/schema.ts'
+import { AnyList, blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
+import { asDraining, hasTags, readInstances, stepsTo, without } from '../instances.ts'
+import { NomadApi } from '../nomad/nomad-api.ts'
+import { NomadWorkload } from '../nomad/nomad-workload.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import type { Entries, Entry, Registry } from '../registry.ts'
+import { followRegistry } from '../registry-provider.ts'
+import { connectToConsul } from './connection.ts'
+import { ConsulInstance } from './health.ts'
+
+type Wish = NonNullable<From['consul']>
+
+/** A list waits for the question why instances have gone. A usual `shutdown_delay` is longer. */
+const LOOKUP_MS_MAX = 1_500
+const NODES_MAX = 64
+
+export const startConsulProvider: StartProvider<Wish> = (wish, context, scope) =>
+  followRegistry(new ConsulRegistry(wish, context), context, scope)
+
+/** No request is `stale`: a server that is cut off would tell an old list, and nobody would be warned. */
+class ConsulRegistry implements Registry {
+  readonly provider = 'consul'
+  readonly list: string
+  readonly workload?: NomadWorkload
+  readonly #wish: Wish
+  readonly #client: HttpClient
+  readonly #port: number
+  /** The instances of the last list. */
+  #listed: readonly ConsulInstance[] = []
+  /** The `host:port` of the servers that took requests last. */
+  #served: ReadonlySet<string>
+
+  constructor(wish: Wish, context: PoolContext) {
+    const { service, tags, datacenter, nomad_job: job, nomad_group: group } = wish
+    this.list = `Consul's service ${service}${datacenter === undefined ? '' : ` in ${datacenter}`}`
+    this.#wish = wish
+    this.#client = new HttpClient(context.clock, () => connectToConsul(context))
+    this.#port = context.port
+    const serving = context.lastServers.filter(({ state }) => state === 'ready')
+    this.#served = new Set(serving.map(server => this.#addressOf(server)))
+    if (job === undefined) return
+    const keys = { job: 'from.consul.nomad_job', group: 'from.consul.nomad_group' }
+    const api = new NomadApi(context, undefined)
+    this.workload = new NomadWorkload(api, { service, tags, job, group, keys }, context.clock)
+  }
+
+  async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
+    const { service, datacenter: dc } = this.#wish
+    // With `passing`, a drain would look like a removal.
+    const request = { path: `/v1/health/service/${encodeURIComponent(service)}`, query: { dc }, signal }
+    try {
+      for await (const answer of blockingQuery(this.#client, request, 'x-consul-index'))
+        yield* await this.#listsFor(answer, signal)
+    } catch (failure) {
+      if (!(failure instanceof StatusError) || failure.status !== 403) throw failure
+      const advice = `providers.consul.token_file or CONSUL_HTTP_TOKEN needs a valid token with ${this.#rights()}`
+      throw new Error(`${failure.message}; ${advice}`, { cause: failure })
+    }
+  }
+
+  async #listsFor({ items, headers, isNewer }: ListAnswer, signal: AbortSignal): Promise<Entries[]> {
+    const { all, refused } = readInstances(items, ConsulInstance)
+    const listed = all.filter(instance => hasTags(instance, this.#wish.tags))
+    const gone = without(this.#listed, all)
+    const untagged = without(without(this.#listed, listed), gone)
+    this.#listed = listed
+    const isScaledToZero = items.length === 0 && (await this.workload?.isScaledToZero(signal)) === true
+    // A token that has lost its right gets an empty list, too.
+    const isTrusted = isScaledToZero || (isNewer && items.length > 0)
+    const stopped = isTrusted ? await this.#stoppedOf(gone, signal) : []
+    const rights = `the token lacks ${this.#rights()}`
+    const isFiltered = headers['x-consul-results-filtered-by-acls'] === 'true' // since Consul 1.11
+    const unknown = isFiltered ? rights : `nothing has registered it, or ${rights}`
+    const whyEmpty = all.length > 0 ? 'no instance has all tags of from.consul.tags' : unknown
+    return stepsTo({ entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero }, [
+      ...asDraining(stopped, 'says that Nomad stops it'),
+      ...asDraining(untagged, 'has taken its tag away'),
+    ])
+  }
+
+  /**
+   * Nomad removes an instance just before it stops it, and never drains it. But instances also go when
+   * the Consul agent of their node leaves. So this returns only those whose node is still there.
+   */
+  async #stoppedOf(gone: readonly ConsulInstance[], signal: AbortSignal): Promise<ConsulInstance[]> {
+    const ofNomad = gone.filter(({ isOfNomad }) => isOfNomad)
+    const request = { query: { dc: this.#wish.datacenter }, timeoutMs: LOOKUP_MS_MAX, signal }
+    const present = new Set<string>()
+    const look = async (node: string) => {
+      const path = `/v1/health/node/${encodeURIComponent(node)}`
+      if ((await this.#client.ask({ ...request, path }, AnyList)).value.length > 0) present.add(node)
+    }
+    await Promise.allSettled(
+      [...new Set(ofNomad.map(({ node }) => node))].slice(0, NODES_MAX).map(look),
+    )
+    return ofNomad.filter(({ node }) => present.has(node))
+  }
+
+  /**
+   * After a restart of Consul, all checks are critical until they have run. That must not drain a whole pool.
+   * So while no instance is ready, those that served last stay, unless a check has really failed.
+   */
+  #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
+    const serving = listed.filter(({ state }) => state !== 'draining')
+    if (serving.length > 0) {
+      this.#served = new Set(serving.map(instance => this.#addressOf(instance)))
+      return listed
+    }
+    return listed.map(instance =>
+      instance.isUnchecked && this.#served.has(this.#addressOf(instance))
+        ? { ...instance, state: 'lost' }
+        : instance,
+    )
+  }
+
+  #addressOf({ host, port = this.#port }: Pick<Entry, 'host' | 'port'>): string {
+    return `${host}:${port}`
+  }
+
+  #rights(): string {
+    return `read on service "${this.#wish.service}" and on node_prefix ""`
+  }
+}

@@ -1,0 +1,189 @@
+/**
+ * Announces services at an agent of Consul. An entry belongs to the one agent that has got it. So the registrar
+ * stays with one address while that works. After a change of address, it deletes its entries at the others.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import { type Endpoint, HttpClient, StatusError } from '../../../base/outbound/index.ts'
+import {
+  type CreateRegistrar,
+  isIdOf,
+  type Registered,
+  type Registrar,
+  type RegistrarContext,
+  RENEW_MS,
+  TTL_MS,
+} from '../registrar.ts'
+import { connectToConsul } from './connection.ts'
+
+/** An agent answers from its memory, also without a leader. */
+const ANSWER_MS = 3_000
+/** Consul's minimum. Until then, the entry of a dead host is critical. */
+const DELETE_AFTER = '1m'
+/** Tells Muster's maintenance from an operator's. */
+const DRAIN_REASON = 'Muster drains it'
+/** The key in `Meta` with the address that has got the entry. Two addresses may lead to one agent. */
+const VIA = 'muster-via'
+
+const Service = z.object({
+  Service: z.string(),
+  Address: z.string(),
+  Port: z.number(),
+  Tags: z.array(z.string()).nullish(),
+  Meta: z.record(z.string(), z.string()).nullish(),
+  Weights: z.object({ Passing: z.number() }).optional(),
+})
+const Services = z.record(z.string(), Service.optional().catch(undefined))
+const Checks = z.record(z.string(), z.object({ Status: z.string(), Notes: z.string().optional() }))
+
+/** Sends a request to one agent. @param path follows `/v1/agent/` */
+type Ask = <T>(method: string, path: string, schema: z.ZodType<T>, more?: object) => Promise<T>
+
+export const createConsulRegistrar: CreateRegistrar = (place, context) =>
+  new ConsulRegistrar(place ?? context.service, context)
+
+class ConsulRegistrar implements Registrar {
+  readonly list: string
+  readonly #service: string
+  readonly #context: RegistrarContext
+  /** The name of the address that has the entries. */
+  #current: string | undefined
+  /** The addresses that have no entry of this host. */
+  readonly #clean = new Set<string>()
+  /** The addresses whose entries are being deleted. */
+  readonly #cleaning = new Map<string, AbortController>()
+  #renewedAtMs = Number.NEGATIVE_INFINITY
+
+  constructor(service: string, context: RegistrarContext) {
+    this.list = `Consul's service ${service}`
+    this.#service = service
+    this.#context = context
+  }
+
+  async set(instances: readonly Registered[], signal: AbortSignal): Promise<void> {
+    const { endpoints } = await connectToConsul(this.#context)
+    const isCurrent = ({ name }: Endpoint) => Number(name === this.#current)
+    const failures: unknown[] = []
+    for (const endpoint of endpoints.toSorted((a, b) => isCurrent(b) - isCurrent(a))) {
+      try {
+        await this.#setAt(endpoint, instances, signal)
+        for (const other of endpoints) if (!isCurrent(other)) void this.#cleanUp(other)
+        return
+      } catch (failure) {
+        signal.throwIfAborted()
+        failures.push(this.#explained(failure))
+      }
+    }
+    throw failures[0]
+  }
+
+  close(): void {
+    for (const cleaning of this.#cleaning.values()) cleaning.abort()
+  }
+
+  /** Changes come before renewals, because a stop waits for them. */
+  async #setAt(endpoint: Endpoint, instances: readonly Registered[], signal: AbortSignal) {
+    this.#cleaning.get(endpoint.name)?.abort()
+    this.#clean.delete(endpoint.name)
+    const ask = this.#askerOf(endpoint, signal)
+    const put = (path: string, id: string, more?: object) =>
+      ask('PUT', `${path}/${encodeURIComponent(id)}`, z.unknown(), more)
+    const found = await this.#ownEntries(ask)
+    const checks = await ask('GET', 'checks', Checks)
+    for (const instance of instances) {
+      const { id, isDraining } = instance
+      const body = this.#entryOf(instance, endpoint)
+      if (!isSame(found.get(id), body) || checks[`service:${id}`] === undefined)
+        await ask('PUT', 'service/register', z.unknown(), { body })
+      const maintenance = checks[`_service_maintenance:${id}`]
+      if (isDraining ? maintenance === undefined : maintenance?.Notes === DRAIN_REASON)
+        await put('service/maintenance', id, {
+          query: { enable: `${isDraining}`, reason: DRAIN_REASON },
+        })
+      found.delete(id)
+    }
+    for (const id of found.keys()) await put('service/deregister', id)
+    const nowMs = this.#context.clock.nowMs()
+    const isDue = nowMs - this.#renewedAtMs >= RENEW_MS / 2 || this.#current !== endpoint.name
+    for (const { id } of instances)
+      if (isDue || checks[`service:${id}`]?.Status === 'critical')
+        await put('check/pass', `service:${id}`)
+    if (isDue) this.#renewedAtMs = nowMs
+    this.#current = endpoint.name
+  }
+
+  /** Works in the background, because the address may be dead. The next `set` tries again. */
+  async #cleanUp(endpoint: Endpoint): Promise<void> {
+    const { name } = endpoint
+    if (this.#clean.has(name) || this.#cleaning.has(name)) return
+    const cleaning = new AbortController()
+    this.#cleaning.set(name, cleaning)
+    const ask = this.#askerOf(endpoint, cleaning.signal)
+    try {
+      for (const [id, { Meta }] of await this.#ownEntries(ask))
+        if (Meta?.[VIA] !== this.#current)
+          await ask('PUT', `service/deregister/${encodeURIComponent(id)}`, z.unknown())
+      if (!cleaning.signal.aborted) this.#clean.add(name)
+    } catch {
+      // The entries expire anyway.
+    }
+    this.#cleaning.delete(name)
+  }
+
+  async #ownEntries(ask: Ask): Promise<Map<string, z.output<typeof Service>>> {
+    const own = Object.entries(await ask('GET', 'services', Services)).flatMap(([id, entry]) =>
+      entry?.Service === this.#service && isIdOf(this.#context.node, id) ? [[id, entry] as const] : [],
+    )
+    return new Map(own)
+  }
+
+  #entryOf({ id, ip, port, weight, tags, isDraining }: Registered, { name }: Endpoint) {
+    return {
+      ID: id,
+      Name: this.#service,
+      Address: ip,
+      Port: port,
+      Tags: tags,
+      Meta: { [VIA]: name },
+      Weights: { Passing: weight, Warning: 1 },
+      Check: {
+        Name: "Muster's agent says that it is ready",
+        Status: isDraining ? 'critical' : 'passing',
+        TTL: `${TTL_MS}ms`,
+        DeregisterCriticalServiceAfter: DELETE_AFTER,
+      },
+    }
+  }
+
+  #askerOf(endpoint: Endpoint, signal: AbortSignal): Ask {
+    const connect = async () => ({ ...(await connectToConsul(this.#context)), endpoints: [endpoint] })
+    const client = new HttpClient(this.#context.clock, connect)
+    return async (method, path, schema, more) => {
+      const request = { method, path: `/v1/agent/${path}`, timeoutMs: ANSWER_MS, signal, ...more }
+      return (await client.ask(request, schema)).value
+    }
+  }
+
+  #explained(failure: unknown): unknown {
+    if (!(failure instanceof StatusError) || failure.status !== 403) return failure
+    const right = `service "${this.#service}" { policy = "write" }`
+    const advice = `it needs a token with ${right} (see providers.consul.token_file)`
+    return new Error(`${failure.message}; ${advice}`, { cause: failure })
+  }
+}
+
+function isSame(
+  found: z.output<typeof Service> | undefined,
+  wanted: Omit<z.output<typeof Service>, 'Service' | 'Tags'> & { readonly Tags: readonly string[] },
+): boolean {
+  const partsOf = ({ Address, Port, Meta, Weights }: typeof wanted | z.output<typeof Service>) => [
+    Address,
+    Port,
+    Meta?.[VIA],
+    Weights?.Passing,
+  ]
+  return (
+    found !== undefined &&
+    isDeepStrictEqual([partsOf(found), found.Tags ?? []], [partsOf(wanted), wanted.Tags])
+  )
+}

@@ -1,0 +1,137 @@
+import { JobQueue, messageOf, quoteLine, type Scope, sleep } from '../../../base/tools/index.ts'
+import type { From } from '../../pool/schema.ts'
+import type { PoolContext, Provider } from '../provider.ts'
+import type { Entries, Entry, Registry } from '../registry.ts'
+import { followRegistry } from '../registry-provider.ts'
+import { NameServers, readResolvConf, type SrvRecord } from './drivers/resolver.ts'
+import { searchNames } from './search.ts'
+
+type DnsFrom = NonNullable<From['dns']>
+
+/** The addresses of an SRV target are asked for again after their TTL, but at the latest after this time. */
+const TARGET_MS_MAX = 30_000
+const LOOKUPS_MAX = 8
+/** A server with a longer name is named by its first label. */
+const NAME_LENGTH_MAX = 48
+
+/** Lists the addresses of a name, or the targets of its SRV records. */
+export function startDnsProvider(from: DnsFrom, context: PoolContext, scope: Scope): Promise<Provider> {
+  return followRegistry(new DnsRegistry(from, context), context, scope)
+}
+
+class DnsRegistry implements Registry {
+  readonly provider = 'dns'
+  readonly list: string
+  readonly #from: DnsFrom
+  readonly #context: PoolContext
+  /** The first name of the search list that had records. The next one may be another service. */
+  #fullName: string | undefined
+  #targets = new Map<string, { readonly ips: readonly string[]; readonly dueMs: number }>()
+  readonly #held = new Map<string, { readonly entry: Entry; readonly seenAtMs: number }>()
+
+  constructor(from: DnsFrom, context: PoolContext) {
+    this.list = `the DNS name ${from.name}`
+    this.#from = from
+    this.#context = context
+  }
+
+  async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
+    for (;;) {
+      const found = await this.#look(signal)
+      yield { ...found, entries: this.#withHeld(found.entries) }
+      await sleep(this.#context.clock, this.#from.interval, signal)
+    }
+  }
+
+  async #look(signal: AbortSignal): Promise<Entries> {
+    const { address } = this.#context.settings.dns ?? {}
+    using servers = new NameServers(address, signal)
+    const names =
+      this.#fullName === undefined
+        ? searchNames(this.#from.name, address === undefined ? await readResolvConf() : '')
+        : [this.#fullName]
+    for (const name of names) {
+      const found = await this.#ask(name, servers)
+      if (found === undefined) continue
+      this.#fullName = name
+      return found
+    }
+    return { entries: [], whyEmpty: `there is no ${this.#from.type ?? 'A or AAAA'} record` }
+  }
+
+  /** @returns undefined if the name has no such record */
+  async #ask(name: string, servers: NameServers): Promise<Entries | undefined> {
+    const { type, port } = this.#from
+    if (type === 'SRV') {
+      const records = await servers.services(name)
+      return records.length === 0 ? undefined : await this.#entriesOf(records, servers)
+    }
+    const ips = (await servers.addresses(name, type)).map(({ address }) => address).sort()
+    if (ips.length === 0) return undefined
+    return { entries: ips.map(host => ({ host, port, state: 'ready' })) }
+  }
+
+  async #entriesOf(all: readonly SrvRecord[], servers: NameServers): Promise<Entries> {
+    const records = all
+      .filter(({ name }) => name !== '')
+      .map(record => ({ ...record, name: record.name.toLowerCase() }))
+      .sort((a, b) => a.name.localeCompare(b.name) || a.port - b.port)
+    const problems = await this.#lookUp([...new Set(records.map(({ name }) => name))], servers)
+    const first = Math.min(...records.map(({ priority }) => priority))
+    const entries = records.flatMap(({ name, port, priority, weight }) =>
+      (this.#targets.get(name)?.ips ?? []).map(
+        (host): Entry => ({
+          name: `${name.length > NAME_LENGTH_MAX ? name.split('.', 1)[0] : name}:${port}`,
+          host,
+          port,
+          // In RFC 2782, 0 is the lowest weight, and no drain.
+          weight: Math.max(1, weight),
+          state: 'ready',
+          isBackup: priority > first,
+        }),
+      ),
+    )
+    return { entries, refused: problems, whyEmpty: 'its SRV record has no target' }
+  }
+
+  /** A target keeps its addresses while the name server fails. @returns a sentence for each target without any */
+  async #lookUp(names: readonly string[], servers: NameServers): Promise<string[]> {
+    const { clock } = this.#context
+    const queue = new JobQueue(LOOKUPS_MAX)
+    const before = this.#targets
+    const targets: typeof before = new Map()
+    const lookUp = async (name: string): Promise<string | undefined> => {
+      const known = before.get(name)
+      if (known !== undefined) targets.set(name, known)
+      if (known !== undefined && clock.nowMs() < known.dueMs) return undefined
+      try {
+        const found = await servers.addresses(name)
+        const ttlMs = Math.min(TARGET_MS_MAX, ...found.map(({ ttl }) => ttl * 1_000))
+        targets.delete(name)
+        if (found.length === 0) return `${quoteLine(name)} has no address`
+        targets.set(name, {
+          ips: found.map(({ address }) => address).sort(),
+          dueMs: clock.nowMs() + ttlMs,
+        })
+        return undefined
+      } catch (failure) {
+        // After a restart of the agent, the saved list has this target. A list without it would drain it.
+        if (before.size === 0 && this.#context.lastServers.length > 0) throw failure
+        return known === undefined ? messageOf(failure) : undefined
+      }
+    }
+    const problems = await Promise.all(names.map(name => queue.run(() => lookUp(name))))
+    this.#targets = targets
+    return problems.filter(problem => problem !== undefined)
+  }
+
+  #withHeld(entries: readonly Entry[]): readonly Entry[] {
+    if (this.#from.hold === 0) return entries
+    const nowMs = this.#context.clock.nowMs()
+    for (const entry of entries)
+      this.#held.set(`${entry.host} ${entry.port}`, { entry, seenAtMs: nowMs })
+    for (const [key, { seenAtMs }] of this.#held)
+      if (nowMs - seenAtMs > this.#from.hold) this.#held.delete(key)
+    return [...this.#held.values()].map(({ entry }) => entry)
+  }
+}

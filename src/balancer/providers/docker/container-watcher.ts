@@ -1,0 +1,463 @@
+import { createHash } from 'node:crypto'
+import {
+  componentLog,
+  deferred,
+  type Deps,
+  ipFromBytes,
+  Listeners,
+  messageOf,
+  probe,
+  type ProbeTarget,
+  type Scope,
+  sleep,
+} from '../../../base/tools/index.ts'
+import {
+  DockerClient,
+  EngineError,
+  EngineEvent,
+  InspectedContainer,
+  InspectedImage,
+  ListedContainer,
+  ListedService,
+  runHealthCheck,
+} from '../../../base/docker/index.ts'
+import { advertisedAddress } from '../../../gossip/memberlist/index.ts'
+import type { WantedServer } from '../../pool/index.ts'
+import {
+  CONTAINERS_MAX,
+  type HostContainers,
+  type LabeledContainer,
+  type RouteGroup,
+  routeGroupsOf,
+  withPriorities,
+} from '../../routes/index.ts'
+import type { ServiceEndpoint } from '../../../host/supervisor/index.ts'
+import type { NodeSettings } from '../../../cluster/node/schema.ts'
+import type { ProviderAlert } from '../sentences.ts'
+import {
+  type ContainerServer,
+  describe,
+  type FoundContainer,
+  foundOf,
+  type Known,
+  knownOf,
+  type LabelHost,
+  reasonOf,
+  type Run,
+  seenFromOutside,
+  swarmServiceOf,
+} from './found-container.ts'
+
+/** Finds what events have not told. */
+const LOOK_AT_LEAST_EVERY_MS = 60_000
+/** The pause while the engine does not answer, and after an event. */
+const RETRY_MS = 1_000
+/** The pause while a container is not ready. It grows from look to look. */
+const UNREADY_MS_MIN = 100
+const UNREADY_MS_MAX = 3_000
+/** Most applications listen within this time. */
+const START_MS = 10_000
+const LIST_MS_MAX = 10_000
+const MISSED_SECONDS = 10
+const PROBE_MS_MAX = 1_000
+const FIRST_LOOK_MS_MAX = 1_000
+const EVENTS = [
+  'create',
+  'update',
+  'remove',
+  'start',
+  'die',
+  'destroy',
+  'pause',
+  'unpause',
+  'rename',
+  'connect',
+  'disconnect',
+  'health_status',
+]
+
+/** Finds the containers of this host. Resolves when those that are ready are known, at the latest after a second. */
+export async function watchContainers(
+  {
+    docker,
+    cluster,
+  }: Pick<NodeSettings, 'cluster'> & {
+    readonly docker: { readonly socket: string; readonly exposed_by_default: boolean }
+  },
+  deps: Deps,
+  scope: Scope,
+): Promise<ContainerWatcher> {
+  const { addr } = advertisedAddress(cluster.bind, cluster.advertise, 0)
+  const ip = ipFromBytes(addr) ?? cluster.bind.ip
+  const log = componentLog(deps.log, 'containers')
+  const host = { ip, isExposedByDefault: docker.exposed_by_default }
+  const watcher = new ContainerWatcher(new DockerClient(docker.socket), host, { ...deps, log })
+  await watcher.start(scope)
+  return watcher
+}
+
+/**
+ * Watches the containers of this host that others have started, for example by `docker run`. Their labels say which
+ * requests they want. If the engine does not answer, the last known containers stay.
+ */
+export class ContainerWatcher {
+  readonly #engine: DockerClient
+  readonly #host: LabelHost
+  readonly #deps: Deps
+  readonly #changes: Listeners
+  /** By id and name. To ask again would be one more request for each container. */
+  #known = new Map<string, Known>()
+  /** The oldest container is first. */
+  #found: readonly FoundContainer[] = []
+  #hasLooked = false
+  /** The running containers, by id. */
+  readonly #runs = new Map<string, Run>()
+  /** The ready servers for which the tags of this node have no room. */
+  #unannounced: readonly ServiceEndpoint[] = []
+  #lastState = ''
+  #problem: string | undefined
+  #wake = new AbortController()
+  readonly #firstLook = deferred()
+
+  constructor(engine: DockerClient, host: LabelHost, deps: Deps) {
+    this.#engine = engine
+    this.#host = host
+    this.#deps = deps
+    this.#changes = new Listeners('containers', deps.log)
+  }
+
+  /** Reports that `servers` or `routes` may have changed. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** Returns the servers that are ready. */
+  #servers(): (ContainerServer & { readonly container: string })[] {
+    return this.#found.flatMap(container =>
+      container.servers
+        .filter(({ pool }) => reasonOf(container, pool, this.#runs.get(container.id)) === undefined)
+        .map(server => ({ container: container.name, ...server })),
+    )
+  }
+
+  /** Returns the servers of all running containers, as services for `GET /v1/host`. */
+  running() {
+    return this.#found.flatMap(({ id: containerId, name, image: version, servers }) =>
+      servers.map(({ pool, hostPort: port }) => ({
+        name,
+        pool,
+        port,
+        version,
+        containerId,
+        isDiscovered: true,
+      })),
+    )
+  }
+
+  /** Returns the ready servers that all hosts reach, for the tags of this node. */
+  publishedServers(): ServiceEndpoint[] {
+    const published = this.#servers().filter(({ isPublished }) => isPublished)
+    return published.map(({ pool, hostPort, weight = 1 }) => ({ pool, port: hostPort, weight }))
+  }
+
+  /** @param servers those of `publishedServers` for which the tags have no room. Balancers then ask for them */
+  setUnannounced(servers: readonly ServiceEndpoint[]): void {
+    if (JSON.stringify(servers) === JSON.stringify(this.#unannounced)) return
+    this.#unannounced = servers
+    this.#changes.notify()
+  }
+
+  /**
+   * Returns the ready servers that are not in the tags, for this host's balancer. Undefined: the engine has not answered yet.
+   * @param host this node
+   */
+  serversBesideTags(host: string): WantedServer[] | undefined {
+    if (!this.#hasLooked) return undefined
+    const isBeside = ({ isPublished, pool, hostPort }: ContainerServer) =>
+      !isPublished || this.#unannounced.some(server => server.pool === pool && server.port === hostPort)
+    return this.#servers()
+      .filter(isBeside)
+      .map(({ pool, container, ip, hostPort: port, isPublished, weight = 1 }) => ({
+        pool,
+        name: isPublished ? `${host}:${port}` : container.slice(0, 64),
+        host,
+        ip,
+        port,
+        weight,
+        state: 'ready',
+        liveness: 'alive',
+        isLabeled: true,
+      }))
+  }
+
+  /**
+   * Returns the routes of all containers. Also of those that have stopped, so that requests wait for the next start.
+   * Undefined: the engine has not answered yet.
+   */
+  routes(): RouteGroup[] | undefined {
+    return this.#hasLooked ? routeGroupsOf(this.#found) : undefined
+  }
+
+  /** Accounts for all containers with labels. @param isForOthers true for the balancers of other hosts */
+  containers(isForOthers = false): LabeledContainer[] {
+    return this.#found
+      .slice(0, CONTAINERS_MAX)
+      .map(container => describe(container, this.#runs.get(container.id), isForOthers))
+  }
+
+  /** Returns all that the balancers of other hosts need. Undefined: the engine has not answered yet. */
+  forOtherHosts(): (HostContainers & { readonly routes: RouteGroup[] }) | undefined {
+    if (!this.#hasLooked) return undefined
+    const routes = routeGroupsOf(this.#found.map(seenFromOutside))
+    const all = { routes, containers: this.containers(true), unannounced: [...this.#unannounced] }
+    // The output of a check can differ at each run. That is not worth a new tag.
+    const text = JSON.stringify(all, (key, value: unknown) =>
+      key === 'output' ? Boolean(value) : value,
+    )
+    return { version: createHash('sha256').update(text).digest('hex').slice(0, 6), ...all }
+  }
+
+  alerts(): ProviderAlert[] {
+    const aboutLabels = this.containers()
+      .filter(({ notes }) => notes.length > 0)
+      .map(
+        ({ name, notes }) =>
+          ({ code: 'container-labels', container: name, problems: notes.join('; ') }) as const,
+      )
+    if (this.#problem === undefined) return aboutLabels
+    return [{ code: 'containers-unseen', problem: this.#problem }, ...aboutLabels]
+  }
+
+  /** Starts to look at the containers. Resolves after the first look. */
+  async start(scope: Scope): Promise<void> {
+    // An engine that hangs must not hold up the end of the agent.
+    scope.run(signal => Promise.race([this.#run(signal), aborted(signal)]))
+    const timer = this.#deps.clock.after(FIRST_LOOK_MS_MAX, this.#firstLook.resolve)
+    await this.#firstLook.promise
+    timer.cancel()
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    const following = this.#followEvents(signal)
+    let unreadyMs = UNREADY_MS_MIN
+    while (!signal.aborted) {
+      // Docker tells some events, such as `unpause`, before its list shows them.
+      const isAfterEvent = this.#wake.signal.aborted
+      this.#wake = new AbortController() // an event during `#look` makes one more
+      const woken = AbortSignal.any([signal, this.#wake.signal])
+      if (await this.#look(signal)) await this.#probeAll(signal)
+      this.#firstLook.resolve()
+      const isWaiting = this.#found.some(container => this.#waitsFor(container) !== undefined)
+      const quietMs = isAfterEvent ? RETRY_MS : LOOK_AT_LEAST_EVERY_MS
+      const pauseMs = this.#problem !== undefined ? RETRY_MS : isWaiting ? unreadyMs : quietMs
+      await sleep(this.#deps.clock, pauseMs, woken).catch(() => undefined)
+      unreadyMs =
+        isWaiting && !woken.aborted ? Math.min(1.5 * unreadyMs, UNREADY_MS_MAX) : UNREADY_MS_MIN
+    }
+    await following
+  }
+
+  async #followEvents(signal: AbortSignal): Promise<void> {
+    const filters = JSON.stringify({ type: ['container', 'network', 'service'], event: EVENTS })
+    while (!signal.aborted) {
+      const now = Math.floor(this.#deps.clock.wallMs() / 1000)
+      try {
+        // Events since the last look may have been missed, for example while the engine restarted.
+        const options = { query: { filters, since: now - MISSED_SECONDS }, timeoutMs: 0, signal }
+        for await (const event of this.#engine.lines('GET', '/events', EngineEvent, options)) {
+          // Balancers must know an end before the next look, which can wait for slow containers.
+          const hasJustEnded = event.Action === 'die' && event.time >= now
+          if (hasJustEnded) this.#markEnded(event.Actor.ID)
+          this.#wake.abort()
+        }
+      } catch {
+        // `#look` reports why the engine does not answer.
+      }
+      this.#wake.abort()
+      await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
+    }
+  }
+
+  #markEnded(id: string): void {
+    const ended = { standstill: { code: 'container-stopped' }, servers: [] } as const
+    this.#found = this.#found.map(container =>
+      container.id === id ? { ...container, ...ended } : container,
+    )
+    this.#runs.delete(id)
+    this.#reportChange()
+  }
+
+  /** Asks the engine for all containers. @returns false if it does not answer */
+  async #look(signal: AbortSignal): Promise<boolean> {
+    try {
+      const listed = await this.#engine.ask('GET', '/containers/json', ListedContainer.array(), {
+        query: { all: 1 },
+        signal,
+        timeoutMs: LIST_MS_MAX,
+      })
+      const found = [...(await this.#read(listed)), ...(await this.#readSwarm(signal))]
+      const checks = await this.#readFailedChecks(found)
+      this.#found = found
+      this.#hasLooked = true
+      this.#problem = undefined
+      const running = new Set(found.filter(({ servers }) => servers.length > 0).map(({ id }) => id))
+      for (const id of this.#runs.keys()) if (!running.has(id)) this.#runs.delete(id)
+      for (const id of running) {
+        const run: Run = this.#runs.get(id) ?? {
+          sinceMs: this.#deps.clock.nowMs(),
+          answering: new Set(),
+          silent: new Map(),
+        }
+        run.lastCheck = checks.get(id) ?? run.lastCheck
+        this.#runs.set(id, run)
+      }
+    } catch (failure) {
+      if (signal.aborted) return false
+      const problem = messageOf(failure)
+      if (problem !== this.#problem)
+        this.#deps.log.warn({ problem }, 'cannot look for containers; all else works')
+      this.#problem = problem
+      return false
+    }
+    this.#reportChange()
+    return true
+  }
+
+  /** Tells what keeps a running container from being ready, if the engine sends no event at its end. */
+  #waitsFor({ id, servers, health }: FoundContainer): 'port' | 'check' | undefined {
+    const run = this.#runs.get(id)
+    if (run === undefined || health === 'unhealthy') return undefined
+    if (servers.some(({ pool }) => !run.answering.has(pool))) return 'port'
+    return health === 'starting' && run.lastCheck?.ExitCode !== 0 ? 'check' : undefined
+  }
+
+  /** Probes the ports that have not answered yet. */
+  async #probeAll(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    const probeServer = async (server: ContainerServer, { answering, silent, sinceMs }: Run) => {
+      if (answering.has(server.pool)) return
+      const { problem } = await probe(targetOf(server), { clock, signal, timeoutMs: PROBE_MS_MAX })
+      if (problem === undefined) answering.add(server.pool)
+      else if (clock.nowMs() - sinceMs >= START_MS) silent.set(server.pool, problem)
+    }
+    const probeContainer = async (container: FoundContainer) => {
+      const run = this.#runs.get(container.id)
+      if (run === undefined) return
+      if (this.#waitsFor(container) === 'port')
+        await Promise.all(container.servers.map(server => probeServer(server, run)))
+      if (container.health === 'starting' && run.answering.size > 0)
+        void this.#check(container, run, signal)
+    }
+    await Promise.all(this.#found.map(probeContainer))
+    this.#reportChange()
+  }
+
+  /** Runs the health check of a container that starts. The engine runs the first one only after a whole interval. */
+  async #check({ id, check }: FoundContainer, run: Run, signal: AbortSignal): Promise<void> {
+    if (check === undefined || run.isChecking || (run.lastCheck?.ExitCode ?? 1) <= 0) return
+    run.isChecking = true
+    // If the engine fails, its own check still counts.
+    run.lastCheck =
+      (await runHealthCheck(this.#engine, id, check, signal).catch(() => undefined)) ?? run.lastCheck
+    if (!signal.aborted) this.#reportChange()
+    await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
+    run.isChecking = false
+  }
+
+  async #read(listed: readonly ListedContainer[]): Promise<FoundContainer[]> {
+    const all = new Map<string, Known>()
+    const found: FoundContainer[] = []
+    // Docker lists the newest first, also within one second.
+    for (const container of listed.toReversed().sort((a, b) => (a.Created ?? 0) - (b.Created ?? 0))) {
+      const name = (container.Names?.[0] ?? container.Id.slice(0, 12)).replace(/^\//, '')
+      const key = `${container.Id} ${name}`
+      const known = this.#known.get(key) ?? (await this.#learn(container.Id, name))
+      if (known === undefined) continue
+      all.set(key, known)
+      const { servers, routes, problems, isOff } = known.reading
+      if (servers.length + routes.length + problems.length === 0 && !isOff) continue
+      const network = listed.find(({ Id }) => Id === known.networkId)
+      found.push(foundOf(name, known, container, network, this.#host.ip))
+    }
+    this.#known = all
+    return withPriorities(found).map(container => ({
+      ...container,
+      servers: container.servers.filter(({ pool }) =>
+        container.reading.servers.some(server => server.pool === pool),
+      ),
+    }))
+  }
+
+  /** Finds the services of Swarm that have labels. Only a manager tells them. */
+  async #readSwarm(signal: AbortSignal): Promise<FoundContainer[]> {
+    const services = await this.#engine
+      .ask('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
+      .catch(() => [])
+    return services.flatMap(
+      ({ Spec: { Name, Labels, TaskTemplate } }) =>
+        swarmServiceOf(Name, Labels ?? {}, TaskTemplate?.ContainerSpec?.Labels ?? {}) ?? [],
+    )
+  }
+
+  /** Returns the last health check of each container that is unhealthy, by id. */
+  async #readFailedChecks(found: readonly FoundContainer[]) {
+    const unhealthy = found.filter(({ health }) => health === 'unhealthy')
+    const read = async ({ id }: FoundContainer) =>
+      [id, (await this.#inspect(id))?.State.Health?.Log?.at(-1)] as const
+    return new Map(await Promise.all(unhealthy.map(read)))
+  }
+
+  /** Returns undefined if the container has just been removed. */
+  async #learn(id: string, name: string): Promise<Known | undefined> {
+    const container = await this.#inspect(id)
+    if (container === undefined) return undefined
+    // Only root can remove the image of a container. Then all labels count as the container's own.
+    const image = await this.#engine
+      .ask('GET', `/images/${encodeURIComponent(container.Image)}/json`, InspectedImage)
+      .catch(undefinedIfMissing)
+    const sharedWith = /^container:(.+)/.exec(container.HostConfig.NetworkMode)?.[1]
+    const network = sharedWith === undefined ? undefined : await this.#inspect(sharedWith)
+    const known = knownOf(name, container, image, network ?? container, this.#host)
+    for (const { label, problem } of known.reading.problems)
+      this.#deps.log.warn(
+        { container: name, label, problem },
+        'a label has no effect, or not the wanted one',
+      )
+    return known
+  }
+
+  #inspect(idOrName: string): Promise<InspectedContainer | undefined> {
+    const path = `/containers/${encodeURIComponent(idOrName)}/json`
+    return this.#engine.ask('GET', path, InspectedContainer).catch(undefinedIfMissing)
+  }
+
+  #reportChange(): void {
+    const state = JSON.stringify([this.#hasLooked, this.#found, this.containers()])
+    if (state === this.#lastState) return
+    this.#lastState = state
+    this.#changes.notify()
+  }
+}
+
+function undefinedIfMissing(failure: unknown): undefined {
+  if (failure instanceof EngineError && failure.status === 404) return undefined
+  throw failure
+}
+
+function aborted(signal: AbortSignal): Promise<void> {
+  return new Promise(resolve => {
+    signal.addEventListener('abort', () => resolve(), { once: true })
+  })
+}
+
+function targetOf({ ip, hostPort: port, settings }: ContainerServer): ProbeTarget {
+  const { check } = settings as { check?: { http?: string; host?: string } }
+  if (check?.http === undefined || 'server_tls' in settings) return { kind: 'tcp', ip, port }
+  return {
+    kind: 'http',
+    ip,
+    port,
+    path: check.http,
+    ...(check.host !== undefined && { host: check.host }),
+  }
+}

@@ -1,0 +1,179 @@
+import type { AnswerOf } from '../../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../../base/tools/index.ts'
+import { HostContainers } from '../../routes/index.ts'
+import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
+import type { ProviderAlert } from '../sentences.ts'
+import type { ContainerWatcher } from './container-watcher.ts'
+import type { DockerProvider } from './docker-provider.ts'
+import { otherBalancers, routesVersionIn } from '../../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../../cluster/peers/index.ts'
+
+/** HAProxy or another agent may be restarting. */
+const RETRY_MS = 5_000
+/** After this time, a host that is not in the cluster is gone. */
+const UNKNOWN_MS_MAX = 60_000
+
+interface FollowDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
+  /** True while a default pool answers 404. */
+  readonly hasUnusedPool: () => boolean
+  readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
+  readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
+  /** False if the balancer's settings give labels no effect. Then no member is asked. */
+  readonly usesLabels: () => boolean
+  readonly onSettings: (listener: () => void) => () => void
+}
+
+/** Changes the balancer whenever containers of this or another host ask for other routes. */
+export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Scope): void {
+  const { routes, others, watcher: containers } = docker
+  const { serf, configuring, clock } = deps
+  const self = serf.local().name
+  const apply = repeated(
+    () => configuring.applyAgain('labels', 'labels of containers'),
+    'cannot apply the routes of containers yet',
+    deps,
+    scope,
+  )
+  scope.defer(routes.onChange(apply))
+  scope.defer(routes.onUsedPools(() => deps.hasUnusedPool() && apply()))
+  // HAProxy may refuse one of the saved routes, and a pool may have got its first member since the start.
+  if (routes.claims.length > 0 || deps.hasUnusedPool()) apply()
+
+  const updateOwn = () => {
+    const own = containers?.routes()
+    if (own !== undefined) routes.set(self, own)
+  }
+  if (containers !== undefined) scope.defer(containers.onChange(updateOwn))
+  updateOwn()
+
+  const knownAtMs = clock.nowMs() + UNKNOWN_MS_MAX
+  const updateOthers = async () => {
+    const members = serf.members().filter(({ name }) => name !== self)
+    const names = new Set([self, ...members.map(({ name }) => name)])
+    // A new agent does not know all members yet.
+    const areAllKnown = members.length > 0 && clock.nowMs() >= knownAtMs
+    const known = [...routes.claims.map(({ member }) => member), ...others.names()]
+    if (areAllKnown) for (const member of known) if (!names.has(member)) forget(member, docker)
+    const changed = members.filter(member => noteMember(member, docker, deps))
+    await askForRoutes(
+      changed.map(({ name }) => name),
+      docker,
+      deps,
+    )
+  }
+  const update = repeated(
+    updateOthers,
+    'cannot ask a host for the routes of its containers yet',
+    deps,
+    scope,
+  )
+  scope.defer(serf.onChange(update))
+  scope.defer(deps.onSettings(update))
+  const timer = clock.after(UNKNOWN_MS_MAX, update)
+  scope.defer(() => timer.cancel())
+  update()
+}
+
+/** Says that balancers of other hosts cannot learn the host names in labels, if there are any. */
+export function routeAlerts(
+  containers: ContainerWatcher | undefined,
+  serf: Pick<Engine, 'local' | 'members'>,
+  hasRingKey: boolean,
+): ProviderAlert[] {
+  const hasRoutes = (containers?.routes()?.length ?? 0) > 0
+  return hasRoutes && !hasRingKey && otherBalancers(serf).length > 0
+    ? [{ code: 'routes-without-key' }]
+    : []
+}
+
+/** Notes what a member's status and tag say. @returns true if the member must be asked for its routes */
+function noteMember(
+  { name, status, tags }: SerfMember,
+  docker: DockerProvider,
+  { peers, usesLabels }: FollowDeps,
+): boolean {
+  const { others } = docker
+  const tag = routesVersionIn(tags)
+  const ignore = (problem?: ProviderAlert) => {
+    forget(name, docker)
+    others.setProblem(name, problem)
+  }
+  if (status === 'left') ignore()
+  else if (status !== 'alive' || tag === '?') others.setProblem(name)
+  else if (tag === undefined) ignore()
+  else if (!peers.canAsk('GET /v1/routes')) ignore({ code: 'routes-without-key' })
+  else if (!usesLabels()) ignore({ code: 'labels-unused', host: name })
+  else if (tag === others.versionOf(name)) others.setProblem(name)
+  else return true
+  return false
+}
+
+/** Takes the routes and containers of members. @throws the first failure, after all have been asked */
+async function askForRoutes(
+  names: readonly string[],
+  { routes, others }: DockerProvider,
+  { peers }: FollowDeps,
+): Promise<void> {
+  const untold = (host: string, problem: string) =>
+    others.setProblem(host, { code: 'containers-untold', host, problem })
+  const onAnswer = (name: string, answer: AnswerOf<'GET /v1/routes'>) => {
+    // An agent that starts has its tag before it answers. No further change may come, so it is asked again.
+    if (answer.routes === undefined) throw new Error(`the agent of ${name} has not told them yet`)
+    routes.set(name, answer.routes)
+    const told = HostContainers.safeParse(answer).data
+    if (told === undefined) untold(name, 'its answer is invalid')
+    else others.set(name, told)
+  }
+  const { failures } = await peers.askEach(names, 'GET /v1/routes', {}, { onAnswer })
+  for (const [name, failure] of failures) untold(name, failure.message)
+  const [first] = failures.values()
+  if (first !== undefined) throw first
+}
+
+function forget(member: string, { routes, others }: DockerProvider): void {
+  routes.set(member)
+  others.set(member)
+}
+
+/** Returns a function that runs `task`, and after an error again. Calls while it runs cause one more run. */
+function repeated(
+  task: () => Promise<void>,
+  failed: string,
+  { clock, log }: Pick<FollowDeps, 'clock' | 'log'>,
+  scope: Scope,
+): () => void {
+  let retry: Timer | undefined
+  let isRunning = false
+  let isWanted = false
+  let isEnded = false
+  let lastReason: string | undefined
+  const run = async () => {
+    isWanted = true
+    if (isRunning) return
+    isRunning = true
+    retry?.cancel()
+    while (isWanted && !isEnded) {
+      isWanted = false
+      try {
+        await task()
+        lastReason = undefined
+      } catch (failure) {
+        if (isEnded) break
+        const reason = messageOf(failure)
+        if (reason !== lastReason) log.warn({ reason }, `${failed}; trying again`)
+        lastReason = reason
+        retry = clock.after(RETRY_MS, () => void run())
+        break
+      }
+    }
+    isRunning = false
+  }
+  scope.defer(() => {
+    isEnded = true
+    retry?.cancel()
+  })
+  return () => void run()
+}

@@ -1,0 +1,312 @@
+/** Decides from the engine's answers whether a container with labels is ready, and where it is reached. Pure. */
+import { formatAddress } from '../../../base/tools/index.ts'
+import {
+  checkFailureOf,
+  type CheckResult,
+  type InspectedContainer,
+  type InspectedImage,
+  type ListedContainer,
+} from '../../../base/docker/index.ts'
+import {
+  type LabeledContainer,
+  type LabeledServer,
+  NOTES_MAX,
+  printable,
+  problemTexts,
+  readContainer,
+  type Reading,
+  refused,
+  routeKey,
+  type Site,
+  TEXT_CHARS_MAX,
+} from '../../routes/index.ts'
+import type { ContainerReason } from '../../routes/sentences.ts'
+
+/** The part of a container that only changes with its name. */
+export interface Known {
+  readonly reading: Reading
+  readonly project: string | undefined
+  readonly service: string | undefined
+  /** The command of its health check. */
+  readonly check?: readonly string[] | undefined
+  /** The id of the container whose address and ports it has: mostly its own. Undefined for a service of Swarm. */
+  readonly networkId?: string
+  /** The reasons why other hosts do not reach its ports, by port. Also known while the container is stopped. */
+  readonly unpublished: ReadonlyMap<number, ContainerReason>
+}
+
+export interface FoundContainer extends Known {
+  readonly id: string
+  readonly name: string
+  readonly image?: string | undefined
+  readonly health?: LabeledContainer['health']
+  /** Undefined while it runs. */
+  readonly standstill: ContainerReason | undefined
+  /** Those that have an address. */
+  readonly servers: readonly ContainerServer[]
+}
+
+/** A port of a running container. */
+export interface ContainerServer extends LabeledServer {
+  readonly ip: string
+  /** The port at `ip`. */
+  readonly hostPort: number
+  /** True if other hosts reach it, too. */
+  readonly isPublished: boolean
+  /** The port in the container, if `port` is the host's side of a published one. */
+  readonly innerPort?: number | undefined
+}
+
+/** What the agent has found out about a container since it was started. */
+export interface Run {
+  readonly sinceMs: number
+  /** The pools whose port has answered. */
+  readonly answering: Set<string>
+  /** The problems of the other ports, by pool, once a start has taken long. */
+  readonly silent: Map<string, string>
+  /** The last run of its health check, by the agent or by the engine. */
+  lastCheck?: CheckResult | undefined
+  isChecking?: boolean
+}
+
+/** The facts about this node that decide what becomes of labels. */
+export interface LabelHost {
+  /** The address of this node in the cluster. */
+  readonly ip: string
+  readonly isExposedByDefault: boolean
+}
+
+/** @param network the container itself, or the one whose network it shares */
+export function knownOf(
+  name: string,
+  container: InspectedContainer,
+  image: InspectedImage | undefined,
+  network: InspectedContainer,
+  { ip: hostIp, isExposedByDefault }: LabelHost,
+): Known {
+  const { NetworkMode, PublishAllPorts, PortBindings } = network.HostConfig
+  const exposed = ({ Config }: InspectedContainer) =>
+    Object.keys(Config.ExposedPorts ?? {})
+      .filter(port => port.endsWith('/tcp'))
+      .map(port => Number.parseInt(port, 10))
+  const { labels, env } = labelsAndEnv(container)
+  const reading = readContainer({
+    name,
+    labels,
+    env,
+    image: image && labelsAndEnv(image),
+    ports: exposed(container).sort((a, b) => a - b),
+    isOnHostNetwork: NetworkMode === 'host',
+    isExposedByDefault,
+  })
+  const unpublished = new Map<number, ContainerReason>()
+  for (const { port } of NetworkMode === 'host' ? [] : reading.servers) {
+    const ips = (PortBindings?.[`${port}/tcp`] ?? []).map(({ HostIp = '' }) => HostIp)
+    if (ips.length === 0 && PublishAllPorts && exposed(network).includes(port)) continue
+    if (!ips.some(ip => isOpenIp(ip, hostIp)))
+      unpublished.set(port, { code: 'container-unpublished', port, ip: ips[0] })
+  }
+  return {
+    reading,
+    ...composeNames(labels),
+    check: container.Config.Healthcheck?.Test ?? undefined,
+    networkId: network.Id,
+    unpublished,
+  }
+}
+
+/** Returns undefined if the service has no labels beside those of its containers. */
+export function swarmServiceOf(
+  name: string,
+  labels: Record<string, string>,
+  ofContainers: Record<string, string>,
+): FoundContainer | undefined {
+  const own = Object.entries(labels).filter(([label, value]) => ofContainers[label] !== value)
+  const { routes, servers, problems } = readContainer({
+    name,
+    labels: Object.fromEntries(own),
+    env: {},
+    ports: [80],
+  })
+  if (routes.length + servers.length + problems.length === 0) return undefined
+  const standstill = { code: 'container-of-swarm' } as const
+  return {
+    id: name,
+    name,
+    ...composeNames(labels),
+    reading: refused(routes, []),
+    unpublished: new Map(),
+    standstill,
+    servers: [],
+  }
+}
+
+/** @param network the container itself, or the one whose network it shares */
+export function foundOf(
+  name: string,
+  known: Known,
+  listed: ListedContainer,
+  network: ListedContainer | undefined,
+  hostIp: string,
+): FoundContainer {
+  const standstill = standstillOf(listed)
+  const health = /\((?:health: )?(starting|healthy|unhealthy)\)/.exec(listed.Status)?.[1]
+  const locatable = network === undefined || standstill !== undefined ? [] : known.reading.servers
+  return {
+    id: listed.Id,
+    name,
+    image: listed.Image,
+    health: standstill === undefined ? (health as FoundContainer['health']) : undefined,
+    standstill,
+    ...known,
+    servers: locatable.flatMap(server => locate(server, network as ListedContainer, hostIp) ?? []),
+  }
+}
+
+/** Returns why the container's port for a pool gets no requests. Undefined: it is ready. */
+export function reasonOf(
+  container: FoundContainer,
+  pool: string,
+  run: Run | undefined,
+): ContainerReason | undefined {
+  const { standstill, health, servers } = container
+  if (standstill !== undefined) return standstill
+  const server = servers.find(candidate => candidate.pool === pool)
+  if (server === undefined) return { code: 'container-no-address' }
+  if (health === 'unhealthy') return checkReason('container-unhealthy', run, pool)
+  const { port, innerPort } = server
+  if (!run?.answering.has(pool)) {
+    if (innerPort !== undefined) return { code: 'container-port-outer', port, innerPort }
+    const problem = run?.silent.get(pool)
+    return problem === undefined
+      ? { code: 'container-starting', port }
+      : { code: 'container-port-silent', port, problem: printable(problem) }
+  }
+  return health === 'starting' && run.lastCheck?.ExitCode !== 0
+    ? checkReason('container-unchecked', run, pool)
+    : undefined
+}
+
+/** Returns the container as the balancers of other hosts see it: a port that they cannot reach has no pool. */
+export function seenFromOutside(container: FoundContainer): FoundContainer {
+  const { reading, unpublished } = container
+  const hidden = reading.servers.filter(({ port }) => unpublished.has(port)).map(({ pool }) => pool)
+  const routes = reading.routes.map(route =>
+    hidden.includes(route.pool ?? '') ? { ...route, pool: undefined } : route,
+  )
+  return { ...container, reading: { ...reading, routes } }
+}
+
+/** Accounts for all that the labels ask for. @param isForOthers true for the balancers of other hosts */
+export function describe(
+  container: FoundContainer,
+  run: Run | undefined,
+  isForOthers: boolean,
+): LabeledContainer {
+  const { name, project, service, image, health, reading, unpublished, standstill } = container
+  const routesOf = (pool: string | undefined) =>
+    reading.routes.filter(route => route.pool === pool).map(routeKey)
+  const sites = reading.servers.map(({ pool, port }): Site => {
+    const reason = reasonOf(container, pool, run)
+    const hidden = isForOthers ? unpublished.get(port) : undefined
+    const isCause = standstill !== undefined || reason?.code === 'container-port-outer'
+    if (hidden !== undefined) return { routes: routesOf(pool), reason: isCause ? reason : hidden }
+    const server = container.servers.find(candidate => candidate.pool === pool)
+    return {
+      pool,
+      routes: routesOf(pool),
+      address: server && formatAddress({ ip: server.ip, port: server.hostPort }),
+      reason,
+    }
+  })
+  const unserved = [...new Set(routesOf(undefined))]
+  const isRefused = unserved.length > 0 || sites.length === 0
+  const refusals = reading.problems.filter(({ isRefusal }) => isRefusal)
+  const causes = !isRefused ? [] : refusals.length > 0 ? refusals : reading.problems
+  const problems = problemTexts(causes).join('; ').slice(0, TEXT_CHARS_MAX)
+  const reason: ContainerReason = reading.isOff
+    ? { code: 'container-off' }
+    : problems === '' && standstill !== undefined
+      ? standstill
+      : { code: 'container-refused', problems }
+  const notes = problemTexts(reading.problems.filter(problem => !causes.includes(problem)))
+  return {
+    name: printable(name),
+    project: project && printable(project),
+    service: service && printable(service),
+    image: image && printable(withTag(image)),
+    health,
+    notes: notes.slice(0, NOTES_MAX).map(note => note.slice(0, TEXT_CHARS_MAX)),
+    sites: isRefused ? [...sites, { routes: unserved, reason }] : sites,
+  }
+}
+
+function checkReason(
+  code: 'container-unhealthy' | 'container-unchecked',
+  run: Run | undefined,
+  pool: string,
+): ContainerReason {
+  const { cannotRun, lastLine } = checkFailureOf(run?.lastCheck ?? {})
+  const output = lastLine && printable(lastLine)
+  if (!cannotRun) return { code, output }
+  return { code: 'container-check-broken', output, isAnswering: run?.answering.has(pool) }
+}
+
+function standstillOf({ State, Status }: ListedContainer): ContainerReason | undefined {
+  if (State === 'running') return undefined
+  if (State === 'paused' || State === 'created') return { code: `container-${State}` }
+  const exitStatus = /\((-?\d{1,3})\)/.exec(Status)?.[1]
+  return {
+    code: 'container-stopped',
+    exitStatus: exitStatus === undefined ? undefined : Number(exitStatus),
+  }
+}
+
+/** Finds the address of a server. Returns undefined if the container has none. */
+function locate(
+  server: LabeledServer,
+  { NetworkSettings, Ports }: ListedContainer,
+  hostIp: string,
+): ContainerServer | undefined {
+  const networks = NetworkSettings?.Networks ?? {}
+  const here = { ...server, ip: hostIp, isPublished: true }
+  if (Object.hasOwn(networks, 'host')) return { ...here, hostPort: server.port }
+  const published = (Ports ?? []).filter(
+    ({ PublicPort, Type }) => PublicPort !== undefined && Type === 'tcp',
+  )
+  const own = published.filter(({ PrivatePort }) => PrivatePort === server.port)
+  const hostPort = own.find(({ IP = '' }) => isOpenIp(IP, hostIp))?.PublicPort
+  if (hostPort !== undefined) return { ...here, hostPort }
+  const ip = Object.values(networks).find(({ IPAddress }) => IPAddress)?.IPAddress
+  const innerPort =
+    own.length > 0
+      ? undefined
+      : published.find(({ PublicPort }) => PublicPort === server.port)?.PrivatePort
+  return ip === undefined
+    ? undefined
+    : { ...server, ip, hostPort: server.port, isPublished: false, innerPort }
+}
+
+/** True if other hosts reach a port that is published on this address. */
+function isOpenIp(ip: string, hostIp: string): boolean {
+  return ['', '0.0.0.0', hostIp].includes(ip)
+}
+
+function composeNames(labels: Readonly<Record<string, string>>) {
+  return {
+    project: labels['com.docker.compose.project'] ?? labels['com.docker.stack.namespace'],
+    service: labels['com.docker.compose.service'] ?? labels['com.docker.swarm.service.name'],
+  }
+}
+
+function withTag(image: string): string {
+  return /[:@][^/]*$/.test(image) || /^[0-9a-f]{12,}$/.test(image) ? image : `${image}:latest`
+}
+
+function labelsAndEnv({ Config }: InspectedImage) {
+  const variables = (Config?.Env ?? []).map(text => {
+    const [variable = '', ...value] = text.split('=')
+    return [variable, value.join('=')] as const
+  })
+  return { labels: Config?.Labels ?? {}, env: Object.fromEntries(variables) }
+}

@@ -1,0 +1,102 @@
+import * as z from 'zod'
+import { Listeners, type Log, messageOf, StateFile } from '../../../base/tools/index.ts'
+import { isHostLocal } from '../../../cluster/tags/index.ts'
+import type { WantedServer } from '../../pool/index.ts'
+import { HostContainers, type MemberContainers } from '../../routes/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import type { ProviderAlert } from '../sentences.ts'
+
+const Saved = z.array(z.tuple([z.string(), HostContainers]))
+
+/** The containers with labels of the other members, as these have last told them to this balancer. */
+export class OtherHosts {
+  readonly #serf: Pick<Engine, 'local' | 'members'>
+  readonly #file: StateFile<z.output<typeof Saved>>
+  readonly #log: Log
+  readonly #changes: Listeners
+  #told = new Map<string, HostContainers>()
+  /** Why members cannot be asked, by name. */
+  readonly #problems = new Map<string, ProviderAlert>()
+
+  constructor(serf: Pick<Engine, 'local' | 'members'>, path: string, log: Log) {
+    this.#serf = serf
+    this.#file = new StateFile(path, Saved)
+    this.#log = log
+    this.#changes = new Listeners('containers', log)
+  }
+
+  /** Reads what the previous agent knew. Never throws: the members are asked again. */
+  async load(): Promise<void> {
+    this.#told = new Map(await this.#file.read().catch(() => undefined))
+  }
+
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** Lists the members of which something is known. */
+  names(): string[] {
+    return [...this.#told.keys(), ...this.#problems.keys()]
+  }
+
+  versionOf(member: string): string | undefined {
+    return this.#told.get(member)?.version
+  }
+
+  /** @param told undefined: the member has no containers with labels */
+  set(member: string, told?: HostContainers): void {
+    this.#problems.delete(member)
+    if (told === undefined && !this.#told.has(member)) return
+    if (told === undefined) this.#told.delete(member)
+    else this.#told.set(member, told)
+    this.#file.write([...this.#told]).catch((failure: unknown) => {
+      this.#log.warn(
+        { reason: messageOf(failure) },
+        'cannot save the containers of other hosts, but they are in force',
+      )
+    })
+    this.#changes.notify()
+  }
+
+  /** @param problem undefined: the member does not need to be asked now */
+  setProblem(member: string, problem?: ProviderAlert): void {
+    if (problem === undefined) this.#problems.delete(member)
+    else this.#problems.set(member, problem)
+  }
+
+  alerts(): ProviderAlert[] {
+    return [...this.#problems.values()]
+  }
+
+  containers(): MemberContainers[] {
+    return this.#members().map(({ member, told }) => ({
+      member: member.name,
+      isAlive: member.status === 'alive' && !this.#problems.has(member.name),
+      containers: told.containers,
+    }))
+  }
+
+  /** Returns the servers that did not fit into the tags of their members. */
+  servers(): WantedServer[] {
+    const isReachable = (ip: string) => !isHostLocal(ip) || isHostLocal(this.#serf.local().ip)
+    return this.#members().flatMap(({ member: { name, ip, status }, told }) =>
+      (isReachable(ip) ? told.unannounced : []).map(server => ({
+        name: `${name}:${server.port}`,
+        host: name,
+        ip,
+        ...server,
+        state: status === 'leaving' ? 'draining' : 'ready',
+        liveness: status === 'left' || status === 'failed' ? status : 'alive',
+        isLabeled: true,
+      })),
+    )
+  }
+
+  #members() {
+    if (this.#told.size === 0) return []
+    return this.#serf.members().flatMap(member => {
+      const told = this.#told.get(member.name)
+      return told === undefined ? [] : [{ member, told }]
+    })
+  }
+}

@@ -1,0 +1,46 @@
+/** Follows a list in Consul or Nomad. Both hold a request until the list is newer than the index in it. */
+import type { IncomingHttpHeaders } from 'node:http'
+import * as z from 'zod'
+import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
+
+/** An index of lost data holds a request for the whole time. So this is the longest time with an old list. */
+const WAIT = '30s'
+const ANSWER_MS_MAX = 45_000
+
+/** Nomad answers `null` for some empty lists. */
+export const AnyList = z
+  .array(z.unknown())
+  .nullable()
+  .transform(items => items ?? [])
+
+export interface ListAnswer {
+  readonly items: readonly unknown[]
+  readonly headers: IncomingHttpHeaders
+  /** The index has grown since the last answer of this query. It goes back after a loss of data. */
+  readonly isNewer: boolean
+}
+
+/** Yields the list at once, after each change, and at least every 30 s. @throws as `HttpClient.ask` */
+export async function* blockingQuery(
+  client: HttpClient,
+  request: HttpRequest,
+  indexHeader: 'x-consul-index' | 'x-nomad-index',
+): AsyncGenerator<ListAnswer> {
+  let last: bigint | undefined
+  for (;;) {
+    // The index 0 would not wait.
+    const query = { ...request.query, index: String(last || 1), wait: WAIT }
+    const next = last === undefined ? request : { ...request, query, timeoutMs: ANSWER_MS_MAX }
+    const { value: items, headers } = await client.ask(next, AnyList)
+    const written = String(headers[indexHeader])
+    if (!/^\d{1,20}$/.test(written)) {
+      client.useNextAddress()
+      throw new Error(
+        `the answer has no header ${indexHeader}; check the address, and proxies on the way`,
+      )
+    }
+    const index = BigInt(written)
+    yield { items, headers, isNewer: last !== undefined && index > last }
+    last = index
+  }
+}

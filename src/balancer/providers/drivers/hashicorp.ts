@@ -1,0 +1,49 @@
+/** Reads the variables that Consul and Nomad treat alike. All functions throw an error for the operator. */
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { messageOf } from '../../../base/tools/index.ts'
+import { readSmallFile, readTls, type Tls } from '../../../base/outbound/index.ts'
+
+const CA_FILES_MAX = 1_000
+
+type Env = Readonly<Record<string, string | undefined>>
+
+/** Reads the files for TLS. Each setting beats its variable. */
+export async function readToolTls(
+  tool: 'CONSUL' | 'NOMAD',
+  given: Parameters<typeof readTls>[0],
+  env: Env,
+): Promise<Tls> {
+  const {
+    ca_file = env[`${tool}_CACERT`],
+    cert_file = env[`${tool}_CLIENT_CERT`],
+    key_file = env[`${tool}_CLIENT_KEY`],
+    server_name = env[`${tool}_TLS_SERVER_NAME`],
+  } = given
+  if ((cert_file === undefined) !== (key_file === undefined))
+    throw new Error(`${tool}_CLIENT_CERT and ${tool}_CLIENT_KEY need each other`)
+  const tls = await readTls({ ca_file, cert_file, key_file, server_name })
+  const directory = env[`${tool}_CAPATH`]
+  if (tls.ca !== undefined || directory === undefined) return tls
+  return { ...tls, ca: await readAuthorities(directory, `${tool}_CAPATH`) }
+}
+
+/** Makes the header for `user` or `user:password`. */
+export function basicAuthHeader(account: string | undefined): Record<string, string> {
+  if (account === undefined) return {}
+  const whole = account.includes(':') ? account : `${account}:`
+  return { authorization: `Basic ${Buffer.from(whole).toString('base64')}` }
+}
+
+async function readAuthorities(directory: string, variable: string): Promise<string> {
+  const found = await readdir(directory, { withFileTypes: true }).catch((cause: unknown) => {
+    throw new Error(`${variable} cannot be read: ${messageOf(cause)}`, { cause })
+  })
+  // A secret of Kubernetes has links to directories, whose names begin with a dot.
+  const files = found.filter(file => !file.isDirectory() && !file.name.startsWith('.'))
+  if (files.length === 0 || files.length > CA_FILES_MAX)
+    throw new Error(`${variable} must name a directory with 1 to ${CA_FILES_MAX} certificates`)
+  const certificates: string[] = []
+  for (const { name } of files) certificates.push(await readSmallFile(join(directory, name)))
+  return certificates.join('\n')
+}

@@ -1,0 +1,108 @@
+/** Turns the entries of a registry into servers. Pure. */
+import { isIP } from 'node:net'
+import { canonicalIp, formatAddress, quoteLine } from '../../base/tools/index.ts'
+import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
+import type { Entry } from './registry.ts'
+
+/** A pool has at most as many slots. */
+export const ENTRIES_MAX = 10_000
+/** The last part is no number. Otherwise the resolver would read `10.1` as 10.0.0.1. */
+export const HOST_NAME = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*(?!(?:\d+|0x[\da-f]*)\.?$)\w[\w-]{0,62}\.?$/
+const WEIGHT_MAX = 256
+
+interface EntryContext {
+  readonly pool: string
+  readonly port: number
+  /** Names the list for people. */
+  readonly list: string
+  readonly addressOf: (name: string) => {
+    readonly ip: string | undefined
+    readonly failure: string | undefined
+  }
+}
+
+/** Returns the host names that must be looked up. */
+export function hostNamesIn(entries: readonly Entry[]): string[] {
+  const hosts = new Set(entries.map(({ host }) => host.toLowerCase()))
+  return [...hosts].filter(host => isIP(host) === 0 && HOST_NAME.test(host))
+}
+
+/** Each entry becomes a server, or a sentence in `refused`. Of entries with one address, the best state counts. */
+export function toServers(entries: readonly Entry[], context: EntryContext) {
+  const byAddress = new Map<string, WantedServer>()
+  const refused: string[] = []
+  for (const entry of entries) {
+    const server = toServer(entry, context)
+    if (typeof server === 'string') {
+      refused.push(`${quoteLine(entry.name ?? entry.host) ?? 'an entry'} ${server}`)
+      continue
+    }
+    // A restarted instance is listed twice until its old entry expires.
+    const address = formatAddress(server)
+    const other = byAddress.get(address)
+    if (other === undefined || rankOf(server) > rankOf(other)) byAddress.set(address, server)
+  }
+  return { servers: withUniqueNames(withWeightsInRange([...byAddress.values()])), refused }
+}
+
+/** @returns the server, or why the entry is none */
+function toServer(entry: Entry, context: EntryContext): WantedServer | string {
+  const { pool, list, addressOf } = context
+  const { port = context.port, weight = 1, state } = entry
+  const host = entry.host.toLowerCase()
+  const isName = isIP(host) === 0
+  if (isName && !HOST_NAME.test(host)) return `has ${quoteLine(host) ?? 'nothing'} as its address`
+  if (!Number.isInteger(port) || port < 1 || port > 65535) return `has the port ${port}`
+  if (!Number.isSafeInteger(weight) || weight < 0) return `has the weight ${weight}`
+  const found = isName ? addressOf(host) : { ip: host, failure: undefined }
+  if (found.ip === undefined) return `has no address for ${host} (${found.failure ?? 'no answer yet'})`
+  const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
+  if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of one host`
+  // The clouds have the secrets of a machine at 169.254.169.254.
+  if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
+  const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
+  // The last characters tell the replicas apart.
+  const given = entry.name
+    ?.replaceAll(/[^\w.:-]/g, '_')
+    .slice(-58)
+    .replace(/^[^A-Za-z0-9]+/, '')
+  const isDraining = state === 'draining' || weight === 0
+  const why = state === 'draining' ? (entry.why ?? 'says that it stops') : 'gives it the weight 0'
+  return {
+    pool,
+    name: given || `${shortHost}:${port}`,
+    host: shortHost,
+    ip,
+    port,
+    weight: weight || 1,
+    state: isDraining ? 'draining' : 'ready',
+    ...(isDraining && { drain: { code: 'list-drains', list, why } }),
+    ...(entry.isBackup === true && { isBackup: true }),
+    liveness: state === 'lost' && !isDraining ? 'failed' : 'alive',
+  }
+}
+
+function rankOf({ state, liveness }: WantedServer): number {
+  return state === 'draining' ? 0 : liveness === 'alive' ? 2 : 1
+}
+
+function withWeightsInRange(servers: WantedServer[]): WantedServer[] {
+  const highest = servers.reduce((max, { weight }) => Math.max(max, weight), 0)
+  if (highest <= WEIGHT_MAX) return servers
+  const scaled = (weight: number) => Math.max(1, Math.round((weight * WEIGHT_MAX) / highest))
+  return servers.map(server => ({ ...server, weight: scaled(server.weight) }))
+}
+
+/** Servers that share a name get their addresses as names. */
+function withUniqueNames(servers: WantedServer[]): WantedServer[] {
+  const addressName = ({ ip, port }: WantedServer) => `${ip}:${port}`
+  const counts = new Map<string, number>()
+  const count = (name: string) => counts.set(name, (counts.get(name) ?? 0) + 1)
+  for (const server of servers) {
+    count(server.name)
+    if (server.name !== addressName(server)) count(addressName(server))
+  }
+  return servers.map(server =>
+    counts.get(server.name) === 1 ? server : { ...server, name: addressName(server) },
+  )
+}

@@ -1,0 +1,179 @@
+/** Talks to the JSON gateway of etcd 3.4 or newer. Its numbers are texts, and it leaves defaults out. */
+import * as z from 'zod'
+import { type Clock, quoteLine } from '../../../base/tools/index.ts'
+import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
+import { ENTRIES_MAX } from '../entries.ts'
+import type { RegistryAccess } from '../provider.ts'
+import { connectionTo, loginTo } from './connection.ts'
+
+/** A quiet watch looks like a dead one. So each watch ends after this time, and a new list shows that etcd lives. */
+const WATCH_MS = 15_000
+
+const int64 = z.string().regex(/^-?\d{1,19}$/)
+const bytes = z.string().transform(text => Buffer.from(text, 'base64'))
+const Pair = z.object({ key: bytes, value: bytes.prefault(''), lease: int64.optional() })
+const Answer = z.object({ header: z.object({ revision: int64 }) })
+const Range = Answer.extend({ kvs: z.array(Pair).default([]) })
+const Change = z.object({ type: z.enum(['PUT', 'DELETE']).default('PUT'), kv: Pair })
+const WatchLine = z.union([
+  z.object({ error: z.object({ message: z.string() }) }),
+  z.object({
+    result: z.object({
+      canceled: z.boolean().optional(),
+      cancel_reason: z.string().optional(),
+      compact_revision: int64.optional(),
+      events: z.array(Change).default([]),
+    }),
+  }),
+])
+
+/** Adds a slash to a prefix that ends in a name. Otherwise `/services/web` would take `/services/web2`, too. */
+export function toPrefix(written: string): string {
+  return /[\p{L}\p{N}]$/u.test(written) ? `${written}/` : written
+}
+
+/** Each error has a message for the operator. Calls must not overlap. */
+export class EtcdClient {
+  readonly #clock: Clock
+  readonly #access: RegistryAccess
+  readonly #right: string
+  readonly #http: HttpClient
+  /** The header with the token. It is empty if etcd wants none, and undefined before the login. */
+  #headers: Readonly<Record<string, string>> | undefined
+
+  /** @param right names the right that the calls need, such as `read on the prefix /services/web/` */
+  constructor(access: RegistryAccess & { readonly clock: Clock }, right: string) {
+    this.#clock = access.clock
+    this.#access = access
+    this.#right = right
+    this.#http = new HttpClient(access.clock, () => connectionTo(access))
+  }
+
+  /** Returns the keys with a prefix, but at most one more than `ENTRIES_MAX`. */
+  async list(prefix: string, signal: AbortSignal) {
+    const body = { ...rangeOf(prefix), limit: ENTRIES_MAX + 1 }
+    const { header, kvs } = await this.#call('kv/range', body, Range, signal)
+    return { revision: BigInt(header.revision), pairs: kvs }
+  }
+
+  /** Yields the changes after the revision of a `list`. Returns when it is time for a new list. */
+  async *watch(prefix: string, revision: bigint, signal: AbortSignal) {
+    signal.throwIfAborted()
+    const round = new AbortController()
+    const end = () => round.abort()
+    const timer = this.#clock.after(WATCH_MS, end)
+    signal.addEventListener('abort', end)
+    const request = {
+      method: 'POST',
+      path: '/v3/watch',
+      body: { create_request: { ...rangeOf(prefix), start_revision: String(revision + 1n) } },
+      headers: this.#headers ?? {},
+      timeoutMs: 2 * WATCH_MS,
+      signal: round.signal,
+    }
+    try {
+      for await (const lines of this.#http.watch(request, WatchLine)) {
+        const results = lines.map(line => this.#resultOf(line))
+        if (results.some(({ compact_revision }) => compact_revision !== undefined)) return
+        const changes = results.flatMap(({ events }) => events)
+        if (changes.length > 0) yield changes
+      }
+    } catch (failure) {
+      if (!round.signal.aborted) throw this.#explained(failure)
+    } finally {
+      timer.cancel()
+      signal.removeEventListener('abort', end)
+    }
+  }
+
+  async put(key: string, value: string, lease: string, signal: AbortSignal): Promise<void> {
+    await this.#call('kv/put', { key: base64(key), value: base64(value), lease }, Answer, signal)
+  }
+
+  async delete(key: string, signal: AbortSignal): Promise<void> {
+    await this.#call('kv/deleterange', { key: base64(key) }, Answer, signal)
+  }
+
+  /** @returns the id of a new lease */
+  async grant(ttlMs: number, signal: AbortSignal): Promise<string> {
+    const body = { TTL: Math.ceil(ttlMs / 1000) }
+    return (await this.#call('lease/grant', body, z.object({ ID: int64 }), signal)).ID
+  }
+
+  /** @returns false if the lease has expired, or if etcd has lost it */
+  async renew(lease: string, signal: AbortSignal): Promise<boolean> {
+    const Renewed = z.object({ result: z.object({ TTL: int64.optional() }) })
+    const { result } = await this.#call('lease/keepalive', { ID: lease }, Renewed, signal)
+    return Number(result.TTL) > 0
+  }
+
+  /** A token ends after some minutes, at a restart of etcd, and at each change of roles. Then it logs in again. */
+  async #call<T>(path: string, body: object, schema: z.ZodType<T>, signal: AbortSignal): Promise<T> {
+    const isNewLogin = this.#headers === undefined
+    try {
+      this.#headers ??= await this.#logIn(signal)
+      const request = { method: 'POST', path: `/v3/${path}`, body, headers: this.#headers, signal }
+      return (await this.#http.ask(request, schema)).value
+    } catch (failure) {
+      const isRefused =
+        failure instanceof StatusError && (failure.status < 500 || failure.find(/\bauth/) !== undefined)
+      if (isRefused) this.#headers = undefined
+      if (isRefused && !isNewLogin) return await this.#call(path, body, schema, signal)
+      throw this.#explained(failure)
+    }
+  }
+
+  async #logIn(signal: AbortSignal): Promise<Record<string, string>> {
+    const login = await loginTo(this.#access)
+    if (login === undefined) return {}
+    const body = { name: login.user, password: login.password }
+    const request = { method: 'POST', path: '/v3/auth/authenticate', body, signal }
+    try {
+      const { value } = await this.#http.ask(request, z.object({ token: z.string().regex(/^[!-~]+$/) }))
+      return { authorization: value.token }
+    } catch (failure) {
+      // As with etcdctl, clients can get their passwords before `auth enable`.
+      if (failure instanceof StatusError && failure.find(/authentication is not enabled/)) return {}
+      throw failure
+    }
+  }
+
+  /** etcd answers 200 and keeps the stream open, also if it has ended the watch. */
+  #resultOf(line: z.output<typeof WatchLine>) {
+    if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result
+    this.#http.useNextAddress()
+    const reason = 'error' in line ? line.error.message : line.result.cancel_reason
+    throw new Error(`etcd has ended the watch: ${quoteLine(reason) ?? 'it gives no reason'}`)
+  }
+
+  #explained(failure: unknown): unknown {
+    if (!(failure instanceof StatusError)) return failure
+    const advice = this.#adviceFor(failure)
+    return advice === undefined
+      ? failure
+      : new Error(`${failure.message} (${advice})`, { cause: failure })
+  }
+
+  #adviceFor(failure: StatusError): string | undefined {
+    const { status } = failure
+    if (failure.find(/CommonName/))
+      return 'use a client certificate without a CN, and providers.etcd.user'
+    if (failure.find(/user name is empty|authentication failed/))
+      return 'see providers.etcd.user and password_file'
+    if (status === 403) return `the user needs the right ${this.#right}`
+    if (status === 404 && !failure.find(/etcdserver/))
+      return 'Muster needs etcd 3.4 or newer, with enable-grpc-gateway'
+    return undefined
+  }
+}
+
+/** No byte of UTF-8 is 255, so the last byte can always be raised. */
+function rangeOf(prefix: string) {
+  const end = Buffer.from(prefix)
+  end.writeUInt8(end.readUInt8(end.length - 1) + 1, end.length - 1)
+  return { key: base64(prefix), range_end: end.toString('base64') }
+}
+
+function base64(text: string): string {
+  return Buffer.from(text).toString('base64')
+}

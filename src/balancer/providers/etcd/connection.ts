@@ -1,0 +1,60 @@
+/** Finds the way to etcd in `providers.etcd` and the variables of etcdctl. */
+import {
+  asksForTls,
+  type Connection,
+  type Login,
+  readFlag,
+  readLogin,
+  readTls,
+  toEndpoint,
+} from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+
+const PORT = 2379
+
+/** @throws an error for the operator */
+export async function connectionTo(access: RegistryAccess): Promise<Connection> {
+  const { env, settings } = access
+  const files = {
+    ca_file: env['ETCDCTL_CACERT'],
+    cert_file: env['ETCDCTL_CERT'],
+    key_file: env['ETCDCTL_KEY'],
+    ...settings.etcd,
+  }
+  if ((files.cert_file === undefined) !== (files.key_file === undefined))
+    throw new Error('ETCDCTL_CERT and ETCDCTL_KEY need each other')
+  const skipsVerify = readFlag(env, 'ETCDCTL_INSECURE_SKIP_TLS_VERIFY')
+  const usesTls =
+    asksForTls(files) || skipsVerify === true || readFlag(env, 'ETCDCTL_INSECURE_TRANSPORT') === false
+  const hasSecret = (settings.etcd?.user ?? env['ETCDCTL_USER']) !== undefined
+  return {
+    secret: hasSecret ? { users: ['etcd'], file: settings.etcd?.password_file } : undefined,
+    endpoints: addressesOf(access).map(address => toEndpoint(address, PORT, usesTls)),
+    tls: { ...(await readTls(files)), skipsVerify },
+    // Without this header, a member that is cut off from the others keeps a watch open, and says nothing.
+    headers: { 'grpc-metadata-hasleader': 'true' },
+  }
+}
+
+/** @throws an error for the operator */
+export async function loginTo({ env, settings }: RegistryAccess): Promise<Login | undefined> {
+  const { ETCDCTL_USER: user, ETCDCTL_PASSWORD: password } = env
+  if (user === undefined || settings.etcd?.user !== undefined) return await readLogin(settings.etcd)
+  if (password !== undefined) return { user, password }
+  const colon = user.indexOf(':')
+  if (colon < 0) throw new Error('ETCDCTL_USER has no password; set ETCDCTL_PASSWORD')
+  return { user: user.slice(0, colon), password: user.slice(colon + 1) }
+}
+
+function addressesOf({ env, settings }: RegistryAccess): readonly string[] {
+  if (settings.etcd?.address !== undefined) return settings.etcd.address
+  const endpoints = env['ETCDCTL_ENDPOINTS']
+  // The last two belong to version 2 of the API.
+  const others = ['DISCOVERY_SRV', ...(endpoints === undefined ? ['ENDPOINT', 'PEERS'] : [])]
+  const other = others.find(name => env[`ETCDCTL_${name}`] !== undefined)
+  if (other !== undefined)
+    throw new Error(`ETCDCTL_${other} is not supported; set providers.etcd.address`)
+  if (env['ETCDCTL_API'] === '2')
+    throw new Error('ETCDCTL_API is 2, but Muster sees only the keys of version 3 of the API')
+  return endpoints?.split(',') ?? ['127.0.0.1']
+}

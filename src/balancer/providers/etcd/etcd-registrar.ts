@@ -1,0 +1,37 @@
+/** Registers instances in etcd: one key for each, and one lease for all. */
+import { formatAddress } from '../../../base/tools/index.ts'
+import { type CreateRegistrar, isIdOf, type Registered, TTL_MS } from '../registrar.ts'
+import { toStoredName } from '../stored-entries.ts'
+import { EtcdClient, toPrefix } from './client.ts'
+
+export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
+  const prefix = toPrefix(place ?? `/services/${context.service}/`)
+  const node = toStoredName(context.node)
+  const client = new EtcdClient(context, `readwrite on the prefix ${prefix}`)
+  let lease: string | undefined
+  return {
+    list: `etcd's prefix ${prefix}`,
+    async set(instances, signal) {
+      if (lease !== undefined && !(await client.renew(lease, signal))) lease = undefined
+      const { pairs } = await client.list(`${prefix}${node}:`, signal)
+      const found = new Map(pairs.map(pair => [pair.key.toString().slice(prefix.length), pair]))
+      for (const instance of instances) {
+        lease ??= await client.grant(TTL_MS, signal)
+        const [name, value] = [toStoredName(instance.id), valueOf(instance)]
+        const pair = found.get(name)
+        found.delete(name)
+        // A put moves the key of an earlier agent to this lease, without a gap.
+        if (pair?.lease !== lease || pair.value.toString() !== value)
+          await client.put(prefix + name, value, lease, signal)
+      }
+      for (const name of found.keys())
+        if (isIdOf(node, name)) await client.delete(prefix + name, signal)
+    },
+  }
+}
+
+/** gRPC's resolver reads `Addr`. CoreDNS reads `host`, `port` and `weight`. */
+function valueOf({ ip, port, weight, tags, isDraining }: Registered): string {
+  const Addr = formatAddress({ ip, port })
+  return JSON.stringify({ Addr, host: ip, port, weight, tags, enabled: !isDraining })
+}

@@ -1,0 +1,164 @@
+import { isIP } from 'node:net'
+import { isDeepStrictEqual } from 'node:util'
+import {
+  deferred,
+  hasCode,
+  Listeners,
+  messageOf,
+  readRegularFile,
+  type Scope,
+  sleep,
+  withTimeout,
+} from '../../../base/tools/index.ts'
+import type { Cause } from '../../haproxy/index.ts'
+import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
+import type { Listing, PoolContext, Provider } from '../provider.ts'
+import { HostAddresses } from '../drivers/host-addresses.ts'
+import { readTargets, type Target, type Targets } from './targets.ts'
+
+/**
+ * The file is read by its path again and again. The kernel's reports of changes would miss a link that
+ * is swapped, a directory that comes later, and all changes on a network disk.
+ */
+const POLL_MS = 500
+const FILE_BYTES_MAX = 4 * 2 ** 20
+const READ_MS_MAX = 5_000
+/** One look waits this long for new names. The first list is then used without the missing ones. */
+const LOOKUP_MS_MAX = 1_000
+const FIRST_LOOK_MS_MAX = 2_000
+/** To find out who can write a file may start two programs. */
+const DISTRUST_MS = 5_000
+
+/** Lists the targets of a file in the format of Prometheus's `file_sd`. @param path absolute */
+export async function startFileProvider(
+  path: string,
+  context: PoolContext,
+  scope: Scope,
+): Promise<Provider> {
+  const provider = new FileProvider(path, context)
+  await provider.start(scope)
+  return provider
+}
+
+class FileProvider implements Provider {
+  readonly source: Source
+  readonly #path: string
+  readonly #context: PoolContext
+  readonly #addresses: HostAddresses
+  readonly #changes: Listeners<readonly Cause[]>
+  #listing: Listing = { unknown: 'it has not been read yet' }
+  /** A read that hangs keeps one of Node's four threads. So no second one begins. */
+  #reading: Promise<string> | undefined
+  /** The text of the last look, and its targets or its error. The text is checked again at `dueMs`. */
+  #last: { readonly text: string; readonly found: Targets | string; readonly dueMs: number } | undefined
+  /** To make the same list of 10,000 targets at each look would take 5% of a core. */
+  #made: { readonly found: Targets; readonly ips: string; readonly listing: Listing } | undefined
+  /** True if the last look found a list. */
+  #wasGood = false
+
+  constructor(path: string, context: PoolContext) {
+    this.source = { provider: 'file', list: path }
+    this.#path = path
+    this.#context = context
+    const known = context.lastServers.map(({ host, ip }) => [host, ip] as const)
+    this.#addresses = new HostAddresses(context.clock, known)
+    this.#changes = new Listeners('file', context.log)
+  }
+
+  list(): Listing {
+    return this.#listing
+  }
+
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  async start(scope: Scope): Promise<void> {
+    const { clock } = this.#context
+    const firstLook = deferred()
+    scope.defer(() => this.#addresses.follow([]))
+    scope.run(async signal => {
+      while (!signal.aborted) {
+        const listing = await this.#look(signal)
+        if (!signal.aborted) this.#publish(listing)
+        firstLook.resolve()
+        await sleep(clock, POLL_MS, signal).catch(() => undefined) // aborted
+      }
+    })
+    const timer = clock.after(FIRST_LOOK_MS_MAX, firstLook.resolve)
+    await firstLook.promise
+    timer.cancel()
+  }
+
+  #publish(listing: Listing): void {
+    const isGood = !('unknown' in listing)
+    // A program that writes the file in place empties it for a moment. That needs no warning.
+    const mayBeWriting = this.#wasGood && !isGood
+    this.#wasGood = isGood
+    if (mayBeWriting || isDeepStrictEqual(listing, this.#listing)) return
+    this.#listing = listing
+    this.#changes.notify(isGood ? [{ what: `${this.#path} has changed` }] : [])
+  }
+
+  async #look(signal: AbortSignal): Promise<Listing> {
+    const found = await this.#read(signal).then(text => this.#targetsIn(text), problemOf)
+    if (typeof found === 'string') return { unknown: found }
+    const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
+    await this.#within(LOOKUP_MS_MAX, this.#addresses.follow(names), signal).catch(() => undefined)
+    // With only the names that have answered so far, a few servers would replace all of the last list.
+    const isPending = (name: string) =>
+      Object.values(this.#addresses.get(name)).every(value => value === undefined)
+    const hasServers = 'servers' in this.#listing || this.#context.lastServers.length > 0
+    if (hasServers && names.some(isPending)) return this.#listing
+    const ips = JSON.stringify(names.map(name => this.#addresses.get(name)))
+    if (this.#made?.found !== found || this.#made.ips !== ips)
+      this.#made = { found, ips, listing: this.#listingOf(found) }
+    return this.#made.listing
+  }
+
+  #listingOf(found: Targets): Listing {
+    const entries = found.targets.map(target => this.#serverOf(target))
+    const servers = entries.filter(entry => typeof entry !== 'string')
+    const refused = [...found.refused, ...entries.filter(entry => typeof entry === 'string')]
+    // A script that has failed often writes `[]`. A mass disappearance must not empty a pool.
+    if (servers.length === 0) return { unknown: refused[0] ?? 'it has no target' }
+    return { servers, refused, ignored: found.ignored }
+  }
+
+  #read(signal: AbortSignal): Promise<string> {
+    this.#reading ??= readRegularFile(this.#path, FILE_BYTES_MAX).finally(() => {
+      this.#reading = undefined
+    })
+    return this.#within(READ_MS_MAX, this.#reading, signal)
+  }
+
+  /** @returns the targets, or why the file cannot be used */
+  #targetsIn(text: string): Targets | string {
+    const { clock, port, usesTls, distrustOf } = this.#context
+    if (this.#last?.text === text && clock.nowMs() < this.#last.dueMs) return this.#last.found
+    const distrust = distrustOf(this.#path)
+    const dueMs = distrust === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + DISTRUST_MS
+    this.#last = { text, found: distrust ?? readTargets(text, port, usesTls), dueMs }
+    return this.#last.found
+  }
+
+  /** @returns the server, or why the target is none */
+  #serverOf({ host, port, weight }: Target): WantedServer | string {
+    const { ip, failure } =
+      isIP(host) === 0 ? this.#addresses.get(host) : { ip: host, failure: undefined }
+    if (ip === undefined) return `"${host}" has no address (${failure ?? 'no answer yet'})`
+    const shortHost = SERVER_NAME.test(`${host}:${port}`) ? host : ip
+    const { pool } = this.#context
+    const name = `${shortHost}:${port}`
+    return { pool, name, host: shortHost, ip, port, weight, state: 'ready', liveness: 'alive' }
+  }
+
+  #within<T>(timeoutMs: number, work: Promise<T>, signal: AbortSignal): Promise<T> {
+    const timeoutError = () => new Error('its disk does not answer')
+    return withTimeout(work, { clock: this.#context.clock, timeoutMs, signal, timeoutError })
+  }
+}
+
+function problemOf(failure: unknown): string {
+  return hasCode(failure, 'ENOENT') ? 'it does not exist' : messageOf(failure)
+}

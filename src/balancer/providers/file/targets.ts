@@ -1,0 +1,120 @@
+/** Reads the JSON of Prometheus's `file_sd`: `[{ "targets": ["10.0.0.1:3000"], "labels": { … } }]`. Pure. */
+import { isIP } from 'node:net'
+import { ipFromBytes, ipToBytes, parseHostPort } from '../../../base/tools/index.ts'
+import { ENTRIES_MAX, HOST_NAME } from '../entries.ts'
+
+export interface Target {
+  /** An IP address in its shortest form, or a host name in lower case. */
+  readonly host: string
+  readonly port: number
+  readonly weight: number
+}
+
+/** Each target and each label of a file is in one of these three lists, or it is the label `weight` or `__scheme__`. */
+export interface Targets {
+  readonly targets: readonly Target[]
+  /** Says for each invalid target what is wrong with it. */
+  readonly refused: readonly string[]
+  /** Names the labels without an effect. */
+  readonly ignored: readonly string[]
+}
+
+interface Group {
+  readonly targets?: readonly unknown[] | null
+  readonly labels?: Readonly<Record<string, unknown>> | null
+}
+
+const QUOTED_CHARS_MAX = 80
+const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
+
+/**
+ * @param defaultPort for targets without a port
+ * @param usesTls whether the pool has `server_tls`. A target whose label `__scheme__` differs is refused
+ * @returns the targets, or what is wrong with the text as a whole
+ */
+export function readTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
+  const groups = groupsIn(text.trim()) // `trim` also removes a byte order mark
+  if (typeof groups === 'string') return groups
+  const targets: Target[] = []
+  const refused: string[] = []
+  const ignored = new Set<string>()
+  for (const group of groups) {
+    const poolScheme = usesTls ? 'https' : 'http'
+    const { weight = 1, __scheme__: scheme = poolScheme, ...otherLabels } = group.labels ?? {}
+    for (const label of Object.keys(otherLabels)) ignored.add(`label ${quoted(label)}`)
+    for (const written of group.targets ?? []) {
+      const target =
+        scheme === poolScheme
+          ? readTarget(written, weight, defaultPort)
+          : `has the __scheme__ ${quoted(scheme)}, but the pool speaks ${poolScheme}; see its setting server_tls`
+      if (typeof target === 'string') refused.push(`${quoted(written)} ${target}`)
+      else targets.push(target)
+    }
+  }
+  return { targets, refused, ignored: [...ignored] }
+}
+
+function groupsIn(text: string): Group[] | string {
+  if (text === '') return 'it is empty'
+  const groups = parseJson(text)
+  if (groups === undefined) return 'it is not JSON, or only half written'
+  if (!Array.isArray(groups)) return `it is not a list such as ${EXAMPLE}`
+  for (const [index, group] of groups.entries()) {
+    const problem = problemOfGroup(group)
+    if (problem !== undefined) return `its entry ${index + 1} ${problem}; write ${EXAMPLE}`
+  }
+  const count = (groups as Group[]).reduce((sum, { targets }) => sum + (targets?.length ?? 0), 0)
+  return count > ENTRIES_MAX ? `it has ${count} targets, more than ${ENTRIES_MAX}` : groups
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    return undefined // the parser's message quotes the text, and a link can lead to a file with secrets
+  }
+}
+
+/** Go writes an empty list or map as null. */
+function problemOfGroup(group: unknown): string | undefined {
+  if (!isMap(group)) return 'is not a map'
+  const { targets, labels, ...others } = group
+  const [unknownKey] = Object.keys(others)
+  if (unknownKey !== undefined) return `has the unknown key ${quoted(unknownKey)}`
+  if (!Array.isArray(targets ?? [])) return 'has "targets" that are not a list'
+  return isMap(labels ?? {}) ? undefined : 'has "labels" that are not a map'
+}
+
+/** @returns the target, or what is wrong with it */
+function readTarget(written: unknown, label: unknown, defaultPort: number): Target | string {
+  const address = typeof written === 'string' ? parseHostPort(written, defaultPort) : undefined
+  const host = address && shortHost(address.host)
+  if (address === undefined || host === undefined || address.port === 0)
+    return 'is not HOST:PORT, such as 10.0.0.1:3000, [fd00::1]:3000 or app.example.org:3000'
+  if (host === '0.0.0.0' || host === '::') return 'is not the address of one host'
+  if (/^fe[89ab].:/.test(host)) return 'is not reachable for HAProxy, because it is link-local'
+  // In `fd00::2:3000`, the last part could be the port.
+  if (host.includes(':') && !String(written).startsWith('['))
+    return 'is not in brackets, as in [fd00::1]:3000'
+  const weight = typeof label !== 'object' && /^\d{1,3}$/.test(String(label)) ? Number(label) : -1
+  if (weight < 0 || weight > 256) return `has the weight ${quoted(label)}, which is not 0 to 256`
+  return { host, port: address.port, weight }
+}
+
+/** HAProxy reports an IPv6 address in its shortest form, and cannot use one with a zone. */
+function shortHost(host: string): string | undefined {
+  if (isIP(host) === 0) return HOST_NAME.test(host.toLowerCase()) ? host.toLowerCase() : undefined
+  const bytes = host.includes('%') ? undefined : ipToBytes(host)
+  return bytes && ipFromBytes(bytes)
+}
+
+function isMap(value: unknown): value is Record<string, unknown> {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+}
+
+/** Makes a value short and printable, for a sentence. */
+function quoted(value: unknown): string {
+  if (typeof value === 'object' && value !== null) return Array.isArray(value) ? '[…]' : '{…}'
+  const short = typeof value === 'string' ? value.slice(0, QUOTED_CHARS_MAX) : value
+  return JSON.stringify(short).replaceAll(/[^ -~]/g, '?')
+}

@@ -1,0 +1,99 @@
+import { type Clock, Listeners, type Log, type Scope } from '../../../base/tools/index.ts'
+import { mayHaveServers } from '../../../cluster/tags/index.ts'
+import type { BalancerSettings, Cause } from '../../haproxy/index.ts'
+import type { Memberlist } from '../../../gossip/memberlist/index.ts'
+import { memberOf, type NamedServer } from '../../pool/index.ts'
+import { type Engine, isMemberEvent, type SerfEvent } from '../../../gossip/serf/index.ts'
+import type { Provider, ServerList } from '../provider.ts'
+import type { ProviderAlert } from '../sentences.ts'
+import { MemberPings } from './member-pings.ts'
+import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
+
+interface GossipDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'local' | 'members' | 'onChange' | 'onEvent'>
+  /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
+  readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
+  readonly loopbackOf?: LoopbackOf
+  /** The number of each service's last complete deploy. */
+  readonly completeDeploys: {
+    numberOf(service: string): number
+    onChange(listener: () => void): () => void
+  }
+}
+
+const CAUSES_MAX = 32
+
+/** Lists the servers that members announce in their tags. The servers of a failed member stay in the list. */
+export class GossipProvider implements Provider {
+  readonly source = { provider: 'ring' }
+  readonly #deps: GossipDeps
+  readonly #view: ServerView
+  readonly #pings: MemberPings | undefined
+  readonly #changes: Listeners<readonly Cause[]>
+  /** Changes of members since the last report. */
+  #causes: Cause[] = []
+  #joinedAtMs: number | undefined
+
+  /** The end of `scope` stops the provider. */
+  constructor(deps: GossipDeps, scope: Scope) {
+    const { clock, log, serf, memberlist } = deps
+    this.#deps = deps
+    this.#view = new ServerView({ plain_pool: 'web', pools: {} }, serf.local().ip, log, deps.loopbackOf)
+    this.#changes = new Listeners('gossip', log)
+    const report = () => this.#changes.notify(this.#causes.splice(0))
+    scope.defer(serf.onEvent(event => this.#addCauses(event)))
+    scope.defer(serf.onChange(report))
+    scope.defer(deps.completeDeploys.onChange(report))
+    if (memberlist === undefined) return
+    const pings = new MemberPings({
+      clock,
+      log,
+      ping: (name, address) => memberlist.ping(name, address),
+      hasRingKey: memberlist.keyring !== undefined,
+    })
+    this.#pings = pings
+    scope.defer(() => pings.stop())
+    scope.defer(pings.onChange(report))
+  }
+
+  /** Also begins to ping new members. The servers of a reaped member are in one more list. */
+  list(): ServerList {
+    const { serf, clock, completeDeploys } = this.#deps
+    const all = serf.members()
+    const self = serf.local().name
+    const others = all.filter(({ name }) => name !== self)
+    if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
+    this.#pings?.follow(others.filter(({ tags }) => mayHaveServers(tags)))
+    const servers = this.#view
+      .serversOf(all, service => completeDeploys.numberOf(service))
+      .map(server => ({ ...server, agent: this.#pings?.agentOf(server.host) }))
+    const members = new Map(all.map(member => [member.name, livenessOf(member)]))
+    const { invalidTagCount } = this.#view
+    return { servers, ring: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
+  }
+
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  alerts(): ProviderAlert[] {
+    return this.#pings?.alerts() ?? []
+  }
+
+  configure(settings: BalancerSettings): void {
+    this.#view.configure(settings)
+  }
+
+  doubt(server: NamedServer): void {
+    this.#pings?.doubt(memberOf(server))
+  }
+
+  #addCauses(event: SerfEvent): void {
+    if (!isMemberEvent(event)) return
+    const seenBy = this.#deps.serf.local().name
+    const causes = event.members.map(({ name }) => ({ what: event.kind, member: name, seenBy }))
+    this.#causes = [...this.#causes, ...causes].slice(0, CAUSES_MAX)
+  }
+}

@@ -1,0 +1,145 @@
+import {
+  type Address,
+  type Clock,
+  formatAddress,
+  Listeners,
+  type Log,
+  sleep,
+} from '../../../base/tools/index.ts'
+import type { PingResult } from '../../../gossip/memberlist/index.ts'
+import type { WantedServer } from '../../pool/index.ts'
+import type { AdmissionRefusal } from '../../routes/sentences.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { isContainerAgent } from '../../../cluster/tags/index.ts'
+
+/** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
+const PAUSE_MS_MIN = 250
+const PAUSE_MS_MAX = 5_000
+const PAUSE_PER_SILENCE = 1 / 20
+/** One lost packet is no reason for an alert. */
+const WARN_AFTER_MS = 3_000
+
+interface PingsDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly ping: (member: string, address: Address) => Promise<PingResult>
+  /** Without a ring key, a stranger needs no recording to join. So a ping proves nothing. */
+  readonly hasRingKey: boolean
+}
+
+interface Pinged {
+  readonly address: Address
+  readonly hasFailed: boolean
+  readonly isContainer: boolean
+  readonly sinceMs: number
+  /** The agent has answered since the member has joined or failed. */
+  isConfirmed: boolean
+  last: PingResult | undefined
+  /** Ends the pings. */
+  abort: AbortController
+}
+
+/**
+ * Pings agents where gossip is not enough (docs/decisions/0021): a new member until it answers,
+ * because its gossip can be a recording. A failed member all the time, because only its agent can
+ * bring its servers back. A container whose server is down, because it may have ended.
+ */
+export class MemberPings {
+  readonly #deps: PingsDeps
+  readonly #changes: Listeners
+  readonly #members = new Map<string, Pinged>()
+  #isStopped = false
+
+  constructor(deps: PingsDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('pings', deps.log)
+  }
+
+  /** Reports that `agentOf` may have changed. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** @param members the other members that have servers, or will have some */
+  follow(members: readonly SerfMember[]): void {
+    const present = members.filter(({ status }) => status !== 'left')
+    const names = new Set(present.map(({ name }) => name))
+    for (const [name, { abort }] of this.#members) {
+      if (names.has(name)) continue
+      abort.abort()
+      this.#members.delete(name)
+    }
+    for (const member of present) this.#follow(member)
+  }
+
+  /** Call this when checks of one of the member's servers begin to fail. */
+  doubt(name: string): void {
+    const pinged = this.#members.get(name)
+    if (pinged?.isContainer === true) void this.#run(name, pinged)
+  }
+
+  agentOf(name: string): WantedServer['agent'] {
+    const pinged = this.#members.get(name)
+    if (pinged === undefined) return undefined
+    if (pinged.isContainer && pinged.last === 'refused') return 'gone'
+    return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
+  }
+
+  alerts(): AdmissionRefusal[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return [...this.#members]
+      .filter(
+        ([, pinged]) =>
+          !pinged.hasFailed && !pinged.isConfirmed && nowMs - pinged.sinceMs > WARN_AFTER_MS,
+      )
+      .map(([member, { address }]) => {
+        return { code: 'member-unconfirmed', member, server: member, address: formatAddress(address) }
+      })
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.follow([])
+  }
+
+  #follow({ name, ip, port, status, tags }: SerfMember): void {
+    const before = this.#members.get(name)
+    const hasFailed = status === 'failed'
+    const isSamePlace = before?.address.ip === ip && before.address.port === port
+    const isContainer = isContainerAgent(tags)
+    if (isSamePlace && before.hasFailed === hasFailed && before.isContainer === isContainer) return
+    before?.abort.abort()
+    const hasJustAnswered = isSamePlace && before.last === 'answered'
+    const pinged: Pinged = {
+      address: { ip, port },
+      hasFailed,
+      isContainer,
+      sinceMs: this.#deps.clock.nowMs(),
+      isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasRingKey),
+      last: hasFailed && isSamePlace && before.last === 'refused' ? 'refused' : undefined,
+      abort: new AbortController(),
+    }
+    this.#members.set(name, pinged)
+    if (!pinged.isConfirmed) void this.#run(name, pinged)
+  }
+
+  async #run(name: string, pinged: Pinged): Promise<void> {
+    const { clock, ping } = this.#deps
+    pinged.abort.abort()
+    pinged.abort = new AbortController()
+    const { signal } = pinged.abort
+    const startMs = clock.nowMs()
+    while (!signal.aborted && !this.#isStopped) {
+      const result = await ping(name, pinged.address)
+      if (signal.aborted) return
+      const before = this.agentOf(name)
+      // A stranger stays one, even if it no longer refuses.
+      if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
+      pinged.isConfirmed ||= result === 'answered'
+      if (this.agentOf(name) !== before) this.#changes.notify()
+      if (result === 'answered' && !pinged.hasFailed) return
+      const pauseMs = Math.max(PAUSE_MS_MIN, (clock.nowMs() - startMs) * PAUSE_PER_SILENCE)
+      await sleep(clock, Math.min(PAUSE_MS_MAX, pauseMs), signal).catch(() => undefined) // aborted
+    }
+  }
+}

@@ -1,0 +1,34 @@
+import { expect, test } from 'vitest'
+import { silentLog } from '../../../base/tools/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { ServerView } from './servers.ts'
+
+test('a server that its member has withdrawn counts as left as soon as the member has left', () => {
+  const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
+  const livenessAfter = (status: SerfMember['status'], tags: SerfMember['tags']) => {
+    const member = { name: 'web-1', ip: '10.0.0.1', port: 7946, tags, status } as SerfMember
+    return view.serversOf([member], () => 0).map(({ liveness }) => liveness)
+  }
+  expect(livenessAfter('alive', { 'pool.web': '3000' })).toEqual(['alive'])
+  expect(livenessAfter('alive', {})).toEqual(['withdrawn'])
+  expect(livenessAfter('failed', {})).toEqual(['withdrawn'])
+  expect(livenessAfter('left', {})).toEqual(['left'])
+})
+
+test('the servers of a host that has missed a deploy are outdated before the host knows it', () => {
+  const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
+  const outdatedOf = (complete: number, ...shares: string[]) => {
+    const members = shares.map((share, index) => {
+      const tags = { 'pool.web': '3000', 'scale.web': `a2b2r1${share}@` }
+      return { name: `web-${index + 1}`, ip: `10.0.0.${index + 1}`, tags, status: 'alive' }
+    })
+    const servers = view.serversOf(members as unknown as SerfMember[], () => complete)
+    return servers.filter(({ isOutdated }) => isOutdated).map(({ host }) => host)
+  }
+  expect(outdatedOf(900, 't950', 't900')).toEqual([]) // a deploy runs
+  expect(outdatedOf(950, 't950', '')).toEqual([]) // a new agent of web-2 starts
+  expect(outdatedOf(950, 't950', 't900')).toEqual(['web-2'])
+  expect(outdatedOf(950, 't950', '')).toEqual(['web-2'])
+  expect(outdatedOf(900, 't950', 't900O')).toEqual(['web-2']) // web-2 has heard of the deploy first
+  expect(outdatedOf(950, 't4000000000', 't950')).toEqual([]) // a tag makes no other host outdated
+})

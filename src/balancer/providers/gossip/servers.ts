@@ -1,0 +1,149 @@
+import type { WantedServer } from '../../pool/index.ts'
+import { type Log } from '../../../base/tools/index.ts'
+import type { BalancerSettings } from '../../haproxy/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import {
+  type Endpoint,
+  isHostLocal,
+  readEndpoints,
+  serverName,
+  sharesIn,
+  usesPortOfPool,
+} from '../../../cluster/tags/index.ts'
+
+const WITHDRAWN_PER_MEMBER_MAX = 64
+/** Maximum number of invalid tags that are logged. */
+const LOGGED_MAX = 1024
+
+/**
+ * The default pool of Serf members with the tag `role=backend`, and the default port per pool.
+ */
+type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
+
+/** Returns the address of this host's service with that port, if it listens only on loopback. */
+export type LoopbackOf = (member: string, port: number) => string | undefined
+
+/**
+ * Turns Serf's members into servers for the balancer. Stores each member's servers, because the
+ * balancer must also learn which servers are no longer announced.
+ */
+export class ServerView {
+  #settings: SerfBackendDefaults
+  readonly #ip: string
+  readonly #log: Log
+  readonly #loopbackOf: LoopbackOf | undefined
+  /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
+  readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
+  /** Has `member pool` for each host that has missed a deploy of a pool's service. */
+  #outdated = new Set<string>()
+  readonly #logged = new Set<string>()
+  #invalidTagCount = 0
+
+  /** @param ip this node's address. With a loopback address, all members are on this machine */
+  constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackOf) {
+    this.#loopbackOf = loopbackOf
+    this.#settings = settings
+    this.#ip = ip
+    this.#log = log
+  }
+
+  configure(settings: SerfBackendDefaults): void {
+    this.#settings = settings
+  }
+
+  get invalidTagCount(): number {
+    return this.#invalidTagCount
+  }
+
+  /**
+   * Returns all servers that members announce or have withdrawn, with the state of their
+   * members. The servers of a reaped member are returned once more, then forgotten.
+   * @param completeDeployOf returns the number of a service's last complete deploy
+   */
+  serversOf(
+    members: readonly SerfMember[],
+    completeDeployOf: (service: string) => number,
+  ): WantedServer[] {
+    this.#findOutdated(members, completeDeployOf)
+    const names = new Set(members.map(member => member.name))
+    const reaped = [...this.#serversByMember].filter(([name]) => !names.has(name))
+    const reapedServers = reaped.flatMap(([, servers]) =>
+      [...servers.values()].map(server => ({ ...server, liveness: 'reaped' as const })),
+    )
+    for (const [name] of reaped) this.#serversByMember.delete(name)
+    return [...reapedServers, ...members.flatMap(member => this.#serversOfMember(member))]
+  }
+
+  /** A host that comes back still has its old tags. So its servers are known as outdated before it knows that itself. */
+  #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
+    const all = members.flatMap(({ name, tags }) =>
+      [...sharesIn(tags)].map(([service, share]) => ({ service, share, key: `${name} ${share.pool}` })),
+    )
+    // An agent that has just started has not told its version yet, so its host stays as it was.
+    const outdated = all.filter(({ service, share, key }) =>
+      share.took === 0
+        ? this.#outdated.has(key)
+        : share.isOutdated || share.took < completeDeployOf(service),
+    )
+    this.#outdated = new Set(outdated.map(({ key }) => key))
+  }
+
+  #serversOfMember(member: SerfMember): WantedServer[] {
+    const announced = new Map(this.#readTags(member).map(server => [keyOf(server), server]))
+    const before = this.#serversByMember.get(member.name)
+    const liveness = member.status === 'left' ? 'left' : 'withdrawn'
+    const withdrawn = [...(before ?? [])]
+      .filter(([key]) => !announced.has(key))
+      .map(([key, server]) => [key, { ...server, liveness } as const] as const)
+      .slice(-WITHDRAWN_PER_MEMBER_MAX)
+    const all = new Map<string, WantedServer>([...withdrawn, ...announced])
+    if (all.size > 0) this.#serversByMember.set(member.name, all)
+    return [...all.values()]
+  }
+
+  #readTags(member: SerfMember): WantedServer[] {
+    const { endpoints, refused } = readEndpoints(member.tags, this.#settings.plain_pool)
+    for (const reason of refused) this.#reportInvalid(member, reason)
+    if (endpoints.length === 0) return []
+    if (isHostLocal(member.ip) && !isHostLocal(this.#ip)) {
+      this.#reportInvalid(member, `other hosts cannot reach the address ${member.ip}`)
+      return []
+    }
+    return endpoints.map(endpoint => this.#toServer(member, endpoint, endpoints))
+  }
+
+  #toServer(member: SerfMember, endpoint: Endpoint, all: readonly Endpoint[]): WantedServer {
+    const port = usesPortOfPool(member.tags)
+      ? (this.#settings.pools[endpoint.pool]?.port ?? endpoint.port)
+      : endpoint.port
+    return {
+      pool: endpoint.pool,
+      name: serverName(member, { ...endpoint, port }, all),
+      host: member.name,
+      ip: this.#loopbackOf?.(member.name, port) ?? member.ip,
+      port,
+      weight: endpoint.weight ?? 1,
+      state: member.status === 'leaving' ? 'draining' : endpoint.state,
+      liveness: livenessOf(member),
+      ...(endpoint.isLabeled && { isLabeled: true }),
+      ...(this.#outdated.has(`${member.name} ${endpoint.pool}`) && { isOutdated: true }),
+    }
+  }
+
+  #reportInvalid(member: SerfMember, reason: string): void {
+    this.#invalidTagCount++
+    const key = JSON.stringify([member.name, reason])
+    if (this.#logged.has(key) || this.#logged.size >= LOGGED_MAX) return
+    this.#logged.add(key)
+    this.#log.warn({ member: member.name, reason }, 'ignoring an invalid tag of a member')
+  }
+}
+
+/** A member that is leaving still counts as alive. */
+export function livenessOf({ status }: SerfMember): 'alive' | 'left' | 'failed' {
+  return status === 'left' || status === 'failed' ? status : 'alive'
+}
+
+function keyOf(server: WantedServer): string {
+  return `${server.pool} ${server.ip} ${server.port}`
+}

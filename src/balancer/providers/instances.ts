@@ -1,0 +1,47 @@
+/** The instances of a service in Consul or Nomad. Both lists have tags, and both remove an instance without a drain. Pure. */
+import type * as z from 'zod'
+import { quoteLine } from '../../base/tools/index.ts'
+import type { Entries, Entry } from './registry.ts'
+
+export interface Instance extends Entry {
+  /** No other instance of the service has it. */
+  readonly id: string
+  readonly tags: readonly string[]
+}
+
+/** Reads each item alone, so that an odd one takes no other with it. */
+export function readInstances<T extends Instance>(items: readonly unknown[], schema: z.ZodType<T>) {
+  const all: T[] = []
+  const refused: string[] = []
+  for (const [index, item] of items.entries()) {
+    const { data, error } = schema.safeParse(item)
+    if (data !== undefined) all.push(data)
+    else
+      refused.push(
+        `entry ${index + 1} has an invalid ${quoteLine(error?.issues[0]?.path.join('.')) ?? 'form'}`,
+      )
+  }
+  return { all, refused }
+}
+
+export function hasTags({ tags }: Pick<Instance, 'tags'>, wanted: readonly string[] = []): boolean {
+  return wanted.every(tag => tags.includes(tag))
+}
+
+/** Returns the instances of `before` that `now` lacks. */
+export function without<T extends Instance>(before: readonly T[], now: readonly Instance[]): T[] {
+  const ids = new Set(now.map(({ id }) => id))
+  return before.filter(({ id }) => !ids.has(id))
+}
+
+export function asDraining(instances: readonly Entry[], why: string): Entry[] {
+  return instances.map(instance => ({ ...instance, state: 'draining', why }))
+}
+
+/**
+ * Returns the lists that lead to `list`. Servers that go on purpose drain in a first one. Otherwise
+ * `losses.ts` would keep them in traffic if they are the majority.
+ */
+export function stepsTo(list: Entries, draining: readonly Entry[]): Entries[] {
+  return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]
+}

@@ -1,0 +1,111 @@
+/** Requests to the API server, in one namespace. An error names the right that is missing. */
+import * as z from 'zod'
+import { type Clock, messageOf } from '../../../base/tools/index.ts'
+import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+import { connectToKubernetes } from './connection.ts'
+
+const GROUPS = {
+  services: '/api/v1',
+  endpointslices: '/apis/discovery.k8s.io/v1',
+  deployments: '/apis/apps/v1',
+  horizontalpodautoscalers: '/apis/autoscaling/v1',
+}
+
+type Resource = keyof typeof GROUPS
+type Query = NonNullable<HttpRequest['query']>
+
+/** The API server ends a watch after this time. */
+export const WATCH_MS = 30_000
+
+export class KubernetesApi {
+  readonly #client: HttpClient
+  readonly #access: RegistryAccess
+  readonly #namespace: string | undefined
+
+  /** @param namespace default: that of the context, or of the pod */
+  constructor(clock: Clock, access: RegistryAccess, namespace: string | undefined) {
+    this.#client = new HttpClient(clock, () => connectToKubernetes(access))
+    this.#access = access
+    this.#namespace = namespace
+  }
+
+  async namespace(): Promise<string> {
+    return this.#namespace ?? (await connectToKubernetes(this.#access)).namespace
+  }
+
+  /** @returns undefined if the object does not exist */
+  async get<T>(resource: Resource, name: string, schema: z.ZodType<T>, signal: AbortSignal) {
+    const path = await this.#pathOf(resource, name)
+    try {
+      return (await this.#client.ask({ path, signal }, schema)).value
+    } catch (failure) {
+      // The 404 of another web server must not count as an answer.
+      if (failure instanceof StatusError && failure.find(/"reason": ?"NotFound"/)) return undefined
+      throw await this.#explained(failure, `get ${resource}`)
+    }
+  }
+
+  async list<T>(resource: Resource, query: Query, item: z.ZodType<T>, signal: AbortSignal) {
+    const path = await this.#pathOf(resource)
+    const List = z.object({
+      metadata: z.object({ resourceVersion: z.string() }),
+      items: z.array(item).nullable(),
+    })
+    try {
+      const { value } = await this.#client.ask({ path, query, signal }, List)
+      return { items: value.items ?? [], version: value.metadata.resourceVersion }
+    } catch (failure) {
+      throw await this.#explained(failure, `list ${resource}`)
+    }
+  }
+
+  /** Yields all events that have come together. */
+  async *watch<T>(resource: Resource, given: Query, event: z.ZodType<T>, signal: AbortSignal) {
+    const path = await this.#pathOf(resource)
+    const query = { ...given, watch: 1, allowWatchBookmarks: 'true', timeoutSeconds: WATCH_MS / 1_000 }
+    try {
+      yield* this.#client.watch({ path, query, timeoutMs: WATCH_MS * 1.5, signal }, event)
+    } catch (failure) {
+      throw await this.#explained(failure, `watch ${resource}`)
+    }
+  }
+
+  async scale(deployment: string, replicas: number, signal: AbortSignal): Promise<void> {
+    const path = `${await this.#pathOf('deployments', deployment)}/scale`
+    const headers = { 'content-type': 'application/merge-patch+json' }
+    const request = { method: 'PATCH', path, headers, body: { spec: { replicas } }, signal }
+    try {
+      await this.#client.ask(request, z.object({ kind: z.literal('Scale') }))
+    } catch (failure) {
+      throw await this.#explained(failure, 'patch deployments/scale')
+    }
+  }
+
+  useNextAddress(): void {
+    this.#client.useNextAddress()
+  }
+
+  async #pathOf(resource: Resource, ...name: string[]): Promise<string> {
+    const parts = ['namespaces', await this.namespace(), resource, ...name]
+    return `${GROUPS[resource]}/${parts.map(encodeURIComponent).join('/')}`
+  }
+
+  async #explained(cause: unknown, right: string): Promise<unknown> {
+    const { env } = this.#access
+    if (!(cause instanceof StatusError)) {
+      const hasProxy = (env['HTTPS_PROXY'] ?? env['https_proxy']) !== undefined
+      return hasProxy ? new Error(`${messageOf(cause)} (HTTPS_PROXY is not used)`, { cause }) : cause
+    }
+    if (cause.status === 401)
+      return new Error(`${cause.message}; the token or certificate is missing, wrong or expired`, {
+        cause,
+      })
+    // A 403 can also come from an admission rule or a quota. Its own words then say more.
+    const user = cause.find(/User \\"([\w:@.-]{1,253})\\" cannot /)
+    if (cause.status !== 403 || user === undefined) return cause
+    return new Error(`${user} needs the right to ${right} in namespace ${await this.namespace()}`, {
+      cause,
+    })
+  }
+}

@@ -1,0 +1,88 @@
+/** Finds the API server, and who the agent is there: settings, then `KUBECONFIG`, the pod's service account, `~/.kube/config`. */
+import { isIPv6 } from 'node:net'
+import { join } from 'node:path'
+import {
+  type Connection,
+  readSmallFile,
+  readTls,
+  readToken,
+  toEndpoint,
+} from '../../../base/outbound/index.ts'
+import type { PoolContext, RegistryAccess } from '../provider.ts'
+import { type Profile, readKubeconfig } from './kubeconfig.ts'
+
+const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
+
+type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContext, 'distrustOf'>>
+
+/** Reads all files again, because tokens and certificates rotate. @throws an error for the operator */
+export async function connectToKubernetes(
+  access: Access,
+): Promise<Connection & { readonly namespace: string }> {
+  const given = access.settings.kubernetes ?? {}
+  const profile = await readProfile(access)
+  const addresses = given.address ?? (profile?.server === undefined ? [] : [profile.server])
+  if (addresses.length === 0)
+    throw new Error(
+      'no API server is known, because no kubeconfig names one and this is no pod; set providers.kubernetes.kubeconfig',
+    )
+  const endpoints = addresses.map(address => toEndpoint(address, 6443, true))
+  const own = await readTls(given)
+  const token = await readToken(given.token_file)
+  // kubectl sends no secret without TLS, either.
+  const found = endpoints.every(({ usesTls }) => usesTls) ? profile?.authorization : undefined
+  const authorization = token === undefined ? found : `Bearer ${token}`
+  return {
+    endpoints,
+    secret: authorization === undefined ? undefined : { users: [], file: given.token_file },
+    tls: {
+      ...profile?.tls,
+      ...(own.ca !== undefined && { ca: own.ca, skipsVerify: false }),
+      ...(own.cert !== undefined && { cert: own.cert, key: own.key }),
+      ...(own.serverName !== undefined && { serverName: own.serverName }),
+    },
+    headers: { 'user-agent': 'muster', ...(authorization !== undefined && { authorization }) },
+    namespace: profile?.namespace ?? 'default',
+  }
+}
+
+async function readProfile({ settings, env, distrustOf }: Access): Promise<Profile | undefined> {
+  const { kubeconfig, context, address, token_file, cert_file } = settings.kubernetes ?? {}
+  const needsUser = token_file === undefined && cert_file === undefined
+  const named = kubeconfig === undefined ? env['KUBECONFIG']?.split(':').filter(Boolean) : [kubeconfig]
+  if (named === undefined && context === undefined) {
+    if (env['KUBERNETES_SERVICE_HOST'] !== undefined) return await readServiceAccount(env, needsUser)
+    if (address !== undefined) return undefined // the file in the home may be for another cluster
+  }
+  const paths = named ?? [join(env['HOME'] ?? '/', '.kube/config')]
+  // A kubeconfig can make root send any file to any server.
+  const assertTrusted = (path: string) => {
+    const distrust = distrustOf?.(path)
+    if (distrust !== undefined) throw new Error(distrust)
+  }
+  for (const path of paths) assertTrusted(path)
+  const profile = await readKubeconfig(paths, { context, needsUser, assertTrusted })
+  if (profile === undefined && (named ?? context) !== undefined)
+    throw new Error(`the kubeconfig ${paths.join(':')} does not exist`)
+  return profile
+}
+
+async function readServiceAccount(env: Access['env'], needsUser: boolean): Promise<Profile> {
+  const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port = '443' } = env
+  const server = `https://${isIPv6(host) ? `[${host}]` : host}:${port}`
+  const read = (name: string) =>
+    readSmallFile(join(SERVICE_ACCOUNT, name)).catch((cause: Error) => {
+      if (needsUser)
+        throw new Error(`${cause.message}; set automountServiceAccountToken: true in the pod`, {
+          cause,
+        })
+      return undefined
+    })
+  const token = needsUser ? await readToken(undefined, await read('token')) : undefined
+  return {
+    server,
+    tls: { ca: await read('ca.crt') },
+    namespace: env['POD_NAMESPACE'] ?? (await read('namespace'))?.trim(),
+    authorization: token && `Bearer ${token}`,
+  }
+}

@@ -1,0 +1,121 @@
+/** The deployment behind a service. */
+import * as z from 'zod'
+import { type Clock, joinNames } from '../../../base/tools/index.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
+import type { KubernetesApi } from './api.ts'
+import { Service } from './slices.ts'
+
+/** The list of all deployments can have megabytes, so it is not read for each look. */
+const SEARCH_EVERY_MS = 30_000
+const SETTING = 'from.kubernetes.deployment'
+
+/** Names go into sentences. */
+const metadata = z.object({ name: z.string().regex(/^[\w.-]{1,253}$/) })
+
+const Deployment = z.object({
+  metadata,
+  spec: z.object({
+    replicas: z.int().min(0),
+    paused: z.boolean().optional(),
+    template: z.object({
+      metadata: z.object({ labels: z.record(z.string(), z.string()).default({}) }),
+    }),
+  }),
+  status: z.object({
+    replicas: z.number().default(0),
+    updatedReplicas: z.number().default(0),
+    conditions: z.array(z.object({ reason: z.string().optional() })).default([]),
+  }),
+})
+type Deployment = z.output<typeof Deployment>
+
+const Autoscaler = z.object({
+  metadata,
+  spec: z.object({ scaleTargetRef: z.object({ kind: z.string(), name: z.string() }) }),
+})
+
+interface Names {
+  readonly service: string
+  /** Default: the one whose pods the service selects. */
+  readonly deployment?: string | undefined
+}
+
+export class DeploymentWorkload implements Workload {
+  readonly #api: KubernetesApi
+  readonly #names: Names
+  readonly #clock: Clock
+  #found: { readonly name: string; readonly selector: string; readonly atMs: number } | undefined
+
+  constructor(api: KubernetesApi, names: Names, clock: Clock) {
+    this.#api = api
+    this.#names = names
+    this.#clock = clock
+  }
+
+  /** Fails without the right to list autoscalers, because Muster might fight one. */
+  async observe(signal: AbortSignal): Promise<WorkloadState> {
+    const deployment = await this.read(signal)
+    const { name } = deployment.metadata
+    const { items } = await this.#api.list('horizontalpodautoscalers', {}, Autoscaler, signal)
+    const other = items.find(
+      ({ spec: { scaleTargetRef: target } }) => target.kind === 'Deployment' && target.name === name,
+    )
+    return {
+      name: `deployment ${await this.#api.namespace()}/${name}`,
+      replicas: deployment.spec.replicas,
+      autoscaler: other && `HorizontalPodAutoscaler ${other.metadata.name}`,
+      deployment: rolloutOf(deployment),
+    }
+  }
+
+  async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
+    const name = this.#names.deployment ?? this.#found?.name ?? (await this.#search(signal))
+    await this.#api.scale(name, replicas, signal)
+  }
+
+  async read(signal: AbortSignal): Promise<Deployment> {
+    const name = this.#names.deployment ?? (await this.#search(signal))
+    const deployment = await this.#api.get('deployments', name, Deployment, signal)
+    if (deployment !== undefined) return deployment
+    this.#found = undefined
+    throw new Error(`namespace ${await this.#api.namespace()} has no deployment ${name}`)
+  }
+
+  /** A switch from blue to green changes the selector. So it is read each time. */
+  async #search(signal: AbortSignal): Promise<string> {
+    const { service: serviceName } = this.#names
+    const service = await this.#api.get('services', serviceName, Service, signal)
+    if (service === undefined)
+      throw new Error(`namespace ${await this.#api.namespace()} has no service ${serviceName}`)
+    const wanted = Object.entries(service.spec.selector ?? {})
+    if (wanted.length === 0) throw new Error(`service ${serviceName} has no selector; set ${SETTING}`)
+    const [selector, nowMs] = [JSON.stringify(wanted), this.#clock.nowMs()]
+    if (this.#found?.selector === selector && nowMs - this.#found.atMs < SEARCH_EVERY_MS)
+      return this.#found.name
+    this.#found = undefined
+    const { items } = await this.#api.list('deployments', {}, Deployment, signal)
+    const names = items
+      .filter(({ spec }) =>
+        wanted.every(([key, value]) => spec.template.metadata.labels[key] === value),
+      )
+      .map(deployment => deployment.metadata.name)
+    const [name] = names
+    if (name === undefined)
+      throw new Error(
+        `service ${serviceName} selects the pods of no deployment; other kinds need scale.command`,
+      )
+    if (names.length > 1)
+      throw new Error(
+        `service ${serviceName} selects the deployments ${joinNames(names)}; choose one with ${SETTING}`,
+      )
+    this.#found = { name, selector, atMs: nowMs }
+    return name
+  }
+}
+
+/** A rollout runs while pods of an older version exist. One that has failed never ends, so it does not count. */
+function rolloutOf({ spec, status }: Deployment): string | undefined {
+  const hasFailed = status.conditions.some(({ reason }) => reason === 'ProgressDeadlineExceeded')
+  if (status.updatedReplicas >= status.replicas || hasFailed) return undefined
+  return spec.paused === true ? 'a paused rollout' : 'a rollout'
+}

@@ -1,0 +1,140 @@
+/** Reads kubeconfig files by the rules of kubectl. */
+import { dirname, resolve } from 'node:path'
+import { parse } from 'yaml'
+import * as z from 'zod'
+import { hasCode, quoteLine } from '../../../base/tools/index.ts'
+import { readSmallFile, readToken, type Tls } from '../../../base/outbound/index.ts'
+
+/** A cluster, and who the agent is there. */
+export interface Profile {
+  readonly server?: string | undefined
+  readonly namespace?: string | undefined
+  readonly tls: Tls
+  readonly authorization?: string | undefined
+}
+
+/** A cluster, a user or a context, with the file that has it. */
+interface Item {
+  readonly file: string
+  readonly title: string
+  readonly values: Readonly<Record<string, unknown>>
+}
+
+type Kind = 'cluster' | 'user' | 'context'
+
+const Items = z.array(z.looseObject({ name: z.string() })).nullish()
+const Kubeconfig = z
+  .object({ 'current-context': z.string().nullish(), clusters: Items, users: Items, contexts: Items })
+  .nullable()
+
+/** All other keys are refused. */
+const UNDERSTOOD: Readonly<Record<Kind, string>> = {
+  context: 'cluster user namespace extensions',
+  cluster:
+    'server certificate-authority certificate-authority-data tls-server-name insecure-skip-tls-verify disable-compression extensions',
+  user: 'token tokenFile client-certificate client-certificate-data client-key client-key-data username password extensions',
+}
+const FILE_KEYS = ['certificate-authority', 'client-certificate', 'client-key', 'tokenFile']
+const ADVICE: Readonly<Record<Kind, string>> = {
+  context: 'remove it',
+  cluster: 'remove it, or set providers.kubernetes.address to an API server that needs no proxy',
+  user: 'put the token of a service account into a file, and set providers.kubernetes.token_file',
+}
+
+interface KubeconfigOptions {
+  /** Default: `current-context`. */
+  readonly context: string | undefined
+  /** False if settings say who the agent is. */
+  readonly needsUser: boolean
+  /** Throws if root must not read a file that the kubeconfig names. */
+  readonly assertTrusted: (path: string) => void
+}
+
+/**
+ * Reads one context. Of several files, the first one that has a name counts, and missing files are skipped.
+ * @returns undefined if no file exists. @throws an error for the operator, which shows no secret
+ */
+export async function readKubeconfig(
+  paths: readonly string[],
+  { context: wanted, needsUser, assertTrusted }: KubeconfigOptions,
+): Promise<Profile | undefined> {
+  const files = (await Promise.all(paths.map(readOneFile))).flat()
+  if (files.length === 0) return undefined
+  const find = (kind: Kind, name: string | undefined): Item => {
+    for (const { file, content } of files) {
+      const found = content?.[`${kind}s`]?.find(item => item.name === name)
+      if (found !== undefined) return toItem(file, kind, found)
+    }
+    throw new Error(`${paths.join(':')} has no ${kind} ${quoteLine(name) ?? 'for its context'}`)
+  }
+  const name = wanted ?? files.map(({ content }) => content?.['current-context']).find(Boolean)
+  if (!name)
+    throw new Error(`${paths.join(':')} has no current-context; set providers.kubernetes.context`)
+  const context = find('context', name)
+  const cluster = find('cluster', textOf(context, 'cluster'))
+  const userName = needsUser ? textOf(context, 'user') : undefined
+  const user = userName === undefined ? undefined : find('user', userName)
+  for (const item of user === undefined ? [cluster] : [cluster, user])
+    for (const path of FILE_KEYS.flatMap(key => pathOf(item, key) ?? [])) assertTrusted(path)
+  return {
+    server: textOf(cluster, 'server'),
+    namespace: textOf(context, 'namespace'),
+    tls: {
+      ca: await pemOf(cluster, 'certificate-authority'),
+      serverName: textOf(cluster, 'tls-server-name'),
+      skipsVerify: cluster.values['insecure-skip-tls-verify'] === true,
+      cert: user && (await pemOf(user, 'client-certificate')),
+      key: user && (await pemOf(user, 'client-key')),
+    },
+    authorization: user && (await authorizationOf(user)),
+  }
+}
+
+async function readOneFile(file: string) {
+  const text = await readSmallFile(file).catch((failure: Error) => {
+    if (!hasCode(failure.cause, 'ENOENT')) throw failure
+  })
+  if (text === undefined) return []
+  try {
+    return [{ file, content: Kubeconfig.parse(parse(text, { logLevel: 'error' })) }]
+  } catch {
+    // The parser's message would show lines of the file.
+    throw new Error(`${file} is no kubeconfig; "kubectl config view" says why`)
+  }
+}
+
+function toItem(file: string, kind: Kind, found: Readonly<Record<string, unknown>>): Item {
+  const title = `${kind} ${quoteLine(String(found['name']))} in ${file}`
+  const values: Record<string, unknown> = Object(found[kind])
+  const known = UNDERSTOOD[kind].split(' ')
+  const other = Object.keys(values).find(key => values[key] && !known.includes(key))
+  if (other !== undefined)
+    throw new Error(`${title} has ${quoteLine(other)}, which Muster does not support; ${ADVICE[kind]}`)
+  return { file, title, values }
+}
+
+function textOf({ title, values }: Item, key: string): string | undefined {
+  const value = values[key] ?? ''
+  if (typeof value !== 'string') throw new Error(`${key} of ${title} is no text`)
+  return value || undefined
+}
+
+/** A relative path begins at the kubeconfig that has it. */
+function pathOf(item: Item, key: string): string | undefined {
+  const path = textOf(item, key)
+  return path && resolve(dirname(item.file), path)
+}
+
+async function pemOf(item: Item, key: string): Promise<string | undefined> {
+  const data = textOf(item, `${key}-data`)
+  if (data !== undefined) return Buffer.from(data, 'base64').toString()
+  const path = pathOf(item, key)
+  return path && (await readSmallFile(path))
+}
+
+async function authorizationOf(user: Item): Promise<string | undefined> {
+  const token = await readToken(pathOf(user, 'tokenFile'), textOf(user, 'token'))
+  if (token !== undefined) return `Bearer ${token}`
+  const [name, password = ''] = [textOf(user, 'username'), textOf(user, 'password')]
+  return name && `Basic ${Buffer.from(`${name}:${password}`).toString('base64')}`
+}

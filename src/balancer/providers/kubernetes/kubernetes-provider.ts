@@ -1,0 +1,125 @@
+/** The provider `kubernetes`: the endpoints of a service, from its EndpointSlices. */
+import * as z from 'zod'
+import { type Clock, quoteLine } from '../../../base/tools/index.ts'
+import type { From } from '../../pool/schema.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import type { Entries, Registry } from '../registry.ts'
+import { followRegistry } from '../registry-provider.ts'
+import { KubernetesApi, WATCH_MS } from './api.ts'
+import { DeploymentWorkload } from './deployment.ts'
+import { Service, Slice, toEntries, whyEmpty } from './slices.ts'
+
+type FromKubernetes = NonNullable<From['kubernetes']>
+
+const SLICES_MAX = 10_000
+
+const Event = z.discriminatedUnion('type', [
+  z.object({ type: z.enum(['ADDED', 'MODIFIED', 'DELETED']), object: Slice }),
+  z.object({
+    type: z.literal('BOOKMARK'),
+    object: z.object({ metadata: z.object({ resourceVersion: z.string() }) }),
+  }),
+  z.object({
+    type: z.literal('ERROR'),
+    object: z.object({ code: z.number(), message: z.string().optional() }),
+  }),
+])
+
+export const startKubernetesProvider: StartProvider<FromKubernetes> = (from, context, scope) =>
+  followRegistry(new KubernetesRegistry(from, context), context, scope)
+
+class KubernetesRegistry implements Registry {
+  readonly provider = 'kubernetes'
+  readonly list: string
+  readonly workload: DeploymentWorkload
+  readonly #api: KubernetesApi
+  readonly #clock: Clock
+  readonly #name: string
+  readonly #port: string | number | undefined
+
+  constructor({ service, port, deployment }: FromKubernetes, context: PoolContext) {
+    const [name = '', namespace] = service.split('/').reverse()
+    this.list = `Kubernetes's service ${service}`
+    this.#api = new KubernetesApi(context.clock, context, namespace)
+    this.#clock = context.clock
+    this.#name = name
+    this.#port = port
+    this.workload = new DeploymentWorkload(this.#api, { service: name, deployment }, context.clock)
+  }
+
+  /**
+   * The service is not watched. It is read again with each new watch, and when its slices get other ports or are
+   * empty. That also finds an API server without its etcd, whose watches stay silent.
+   */
+  async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
+    let service: Service | undefined
+    let lastShape = ''
+    for await (const { slices, isNewWatch } of this.#followSlices(signal)) {
+      const shape = shapeOf(slices)
+      if (isNewWatch || shape !== lastShape || service === undefined)
+        service = (await this.#api.get('services', this.#name, Service, signal))?.spec
+      lastShape = shape
+      yield await this.#entriesOf(service, slices, signal)
+    }
+  }
+
+  /** Ends if the last version may no longer be valid. The next call then lists all slices again. */
+  async *#followSlices(signal: AbortSignal) {
+    const labelSelector = `kubernetes.io/service-name=${this.#name}`
+    const listed = await this.#api.list('endpointslices', { labelSelector }, Slice, signal)
+    const slices = new Map(listed.items.splice(0).map(slice => [slice.metadata.name, slice]))
+    for (let resourceVersion = listed.version; ; ) {
+      yield { slices: [...slices.values()], isNewWatch: true }
+      const [beganMs, query] = [this.#clock.nowMs(), { labelSelector, resourceVersion }]
+      let hasAnswered = false
+      for await (const events of this.#api.watch('endpointslices', query, Event, signal)) {
+        for (const event of events) {
+          if (event.type === 'ERROR') return this.#endWith(event.object)
+          hasAnswered = true
+          resourceVersion = event.object.metadata.resourceVersion
+          if (event.type === 'DELETED') slices.delete(event.object.metadata.name)
+          else if (event.type !== 'BOOKMARK') slices.set(event.object.metadata.name, event.object)
+        }
+        if (slices.size > SLICES_MAX) throw new Error(`it has more than ${SLICES_MAX} slices`)
+        if (events.some(({ type }) => type !== 'BOOKMARK'))
+          yield { slices: [...slices.values()], isNewWatch: false }
+      }
+      // After a loss of data, the API server ends its watches. For a version that is too high, it sends no bookmark.
+      if (!hasAnswered || this.#clock.nowMs() - beganMs < 0.9 * WATCH_MS) return
+    }
+  }
+
+  /** 410 says that the version is too old. That is no failure. */
+  #endWith({ code, message }: { code: number; message?: string | undefined }): void {
+    if (code === 410) return
+    this.#api.useNextAddress()
+    throw new Error(
+      `the API server has ended the watch with ${code}: ${quoteLine(message) ?? 'no reason'}`,
+    )
+  }
+
+  async #entriesOf(
+    service: Service | undefined,
+    slices: readonly Slice[],
+    signal: AbortSignal,
+  ): Promise<Entries> {
+    if (service === undefined)
+      return { entries: [], whyEmpty: `namespace ${await this.#api.namespace()} has no such service` }
+    if (service.type === 'ExternalName')
+      return { entries: [], whyEmpty: 'it is an ExternalName, which has no endpoints; use from.dns' }
+    const found = toEntries(service, slices, this.#port)
+    if (found.entries.length > 0) return found
+    // Only `scale` needs the right to read deployments. Without it, an empty service gets a warning.
+    const deployment = await this.workload.read(signal).catch(() => undefined)
+    return { ...found, whyEmpty: whyEmpty(service), isScaledToZero: deployment?.spec.replicas === 0 }
+  }
+}
+
+/** Returns a text that changes when the service may have changed its ports, its families or its selector. */
+function shapeOf(slices: readonly Slice[]): string {
+  const used = slices.filter(({ endpoints }) => endpoints.length > 0)
+  const shapes = new Set(used.map(({ addressType, ports }) => JSON.stringify([addressType, ports])))
+  return used.length === 0
+    ? slices.map(({ metadata }) => metadata.resourceVersion).join()
+    : [...shapes].sort().join()
+}

@@ -1,0 +1,134 @@
+/** Turns a service and its EndpointSlices into entries. Pure. */
+import * as z from 'zod'
+import { joinNames, quoteLine } from '../../../base/tools/index.ts'
+import type { Entries, Entry } from '../registry.ts'
+
+export const Service = z.object({
+  spec: z.object({
+    type: z.string().optional(),
+    selector: z.record(z.string(), z.string()).optional(),
+    ipFamilies: z.array(z.string()).optional(),
+    ports: z
+      .array(
+        z.object({
+          name: z.string().default(''),
+          port: z.number(),
+          protocol: z.string().default('TCP'),
+        }),
+      )
+      .default([]),
+  }),
+})
+export type Service = z.output<typeof Service>['spec']
+
+const Endpoint = z.object({
+  // Only the first address counts, as for kube-proxy.
+  addresses: z.tuple([z.string()], z.unknown()),
+  conditions: z
+    .object({
+      ready: z.boolean().nullish(),
+      serving: z.boolean().nullish(),
+      terminating: z.boolean().nullish(),
+    })
+    .nullish(),
+  targetRef: z.object({ name: z.string().optional() }).nullish(),
+})
+
+/** A slice is read once, when it comes. So a change costs 100 endpoints, and not all of them. */
+export const Slice = z
+  .object({
+    metadata: z.object({ name: z.string(), resourceVersion: z.string() }),
+    addressType: z.string(),
+    ports: z.array(z.object({ name: z.string().nullish(), port: z.number().nullish() })).nullish(),
+    endpoints: z.array(z.unknown()).nullish(),
+  })
+  .transform(({ metadata, addressType, ports, endpoints }) => {
+    const all = (endpoints ?? []).map(toEndpoint)
+    const readable = all.filter(endpoint => endpoint !== undefined)
+    return {
+      metadata,
+      addressType,
+      ports: ports ?? [],
+      endpoints: readable,
+      unreadable: all.length - readable.length,
+    }
+  })
+export type Slice = z.output<typeof Slice>
+
+type Condition = 'ready' | 'unready' | 'stopping' | 'stopping-but-serving'
+
+function toEndpoint(given: unknown) {
+  const { data } = Endpoint.safeParse(given)
+  if (data === undefined) return undefined
+  const { ready, serving, terminating } = data.conditions ?? {}
+  const stopping = (serving ?? ready) === true ? 'stopping-but-serving' : 'stopping'
+  // With `publishNotReadyAddresses`, a pod that stops is still `ready`.
+  const condition: Condition = terminating ? stopping : ready === false ? 'unready' : 'ready'
+  return { pod: data.targetRef?.name, host: data.addresses[0], condition }
+}
+
+/**
+ * While no pod is ready, those that stop and still serve keep their requests, as with kube-proxy.
+ * @param wanted the name or the number of a port of the service
+ * @throws if it is not clear which port is meant
+ */
+export function toEntries(
+  service: Service,
+  slices: readonly Slice[],
+  wanted?: string | number,
+): Entries {
+  const portName = portNameOf(service, wanted)
+  const refused: string[] = []
+  const usable = slices.flatMap(slice => {
+    const { metadata, ports, unreadable } = slice
+    if (unreadable > 0)
+      refused.push(`slice ${quoteLine(metadata.name)} has an endpoint of another form`)
+    const endpoints = inFirstFamily(slice, service, slices)
+    const port = ports.find(({ name }) => (name ?? '') === portName)?.port ?? undefined
+    if (port !== undefined || portName === undefined) return [{ endpoints, port }]
+    for (const { pod, host } of endpoints)
+      refused.push(`${quoteLine(pod ?? host)} lacks the port that the service's targetPort names`)
+    return []
+  })
+  const isAnyReady = usable.some(({ endpoints }) =>
+    endpoints.some(({ condition }) => condition === 'ready'),
+  )
+  const entries = usable.flatMap(({ endpoints, port }) =>
+    endpoints.map(({ pod: name, host, condition }): Entry => {
+      if (condition === 'ready' || (condition === 'stopping-but-serving' && !isAnyReady))
+        return { name, host, port, state: 'ready' }
+      const why = condition === 'unready' ? 'says that it is not ready' : 'says that it is terminating'
+      return { name, host, port, state: 'draining', why }
+    }),
+  )
+  return { entries, refused }
+}
+
+/** A service with two IP families lists each pod twice. */
+function inFirstFamily(slice: Slice, { ipFamilies: [first] = [] }: Service, all: readonly Slice[]) {
+  const isSecond = slice.addressType !== first && all.some(({ addressType }) => addressType === first)
+  return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
+}
+
+/** Slices have the pods' own port numbers, under the names of the service's ports. @returns undefined if it has none */
+function portNameOf({ ports }: Service, wanted: string | number | undefined): string | undefined {
+  if (ports.length === 0 && wanted === undefined) return undefined
+  const tcp = ports.filter(({ protocol }) => protocol === 'TCP')
+  const [found, second] = tcp.filter(({ name, port }) => [undefined, name, port].includes(wanted))
+  if (found !== undefined && second === undefined) return found.name
+  if (tcp.length === 0) throw new Error('it has no TCP port')
+  const names = joinNames(
+    tcp.map(({ name, port }) => (name ? `${port} (${quoteLine(name)})` : `${port}`)),
+  )
+  const problem =
+    wanted === undefined ? `it has the ports ${names}` : `it has no port ${wanted}, only ${names}`
+  throw new Error(`${problem}; choose one with from.kubernetes.port`)
+}
+
+/** Says why a service has no endpoint. */
+export function whyEmpty({ selector = {} }: Service): string {
+  const labels = Object.entries(selector).map(pair => pair.join('='))
+  return labels.length === 0
+    ? 'it has no selector, and no EndpointSlice has an address for it'
+    : `no running pod has the labels ${quoteLine(labels.join(','))}`
+}

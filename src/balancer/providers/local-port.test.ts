@@ -1,0 +1,113 @@
+// @module-tag system
+/** Another user of this host has taken the port of a registry that is down. */
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chownSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { expect, onTestFinished, test } from 'vitest'
+import { poolContext } from '../../../test/support/provider-conformance.ts'
+import { localPortProblem } from '../../base/outbound/index.ts'
+import { REGISTRARS } from './index.ts'
+
+const STRANGER = 54_321
+const SECRET = 'open-sesame'
+
+/** Prints its port, and then all that its first client has sent. It greets as ZooKeeper does, if the client is no HTTP. */
+const THIEF = `
+  const [host, hides, port] = process.argv.slice(1)
+  process.setuid(${STRANGER})
+  const hello = Buffer.alloc(41)
+  ;[37, 0, 30000, 0, 1, 16].forEach((number, index) => hello.writeInt32BE(number, 4 * index))
+  const server = require('net').createServer(socket => {
+    if (hides) server.close()
+    let got = ''
+    socket.on('error', () => {}).on('close', () => console.log(JSON.stringify(got)))
+    socket.on('data', bytes => {
+      if (got === '' && bytes[0] === 0) socket.write(hello)
+      else socket.end()
+      got += bytes
+    })
+  }).listen({ port: Number(port), host, ipv6Only: port > 0 }, () => console.log(server.address().port))`
+
+/** With a `port`, the thief takes only IPv6. */
+async function startThief(host: string, { hides = false, port = 0 } = {}) {
+  const thief = spawn(process.execPath, ['-e', THIEF, host, hides ? 'yes' : '', String(port)])
+  const directory = mkdtempSync(join(tmpdir(), 'muster-thief-'))
+  onTestFinished(async () => {
+    rmSync(directory, { recursive: true })
+    if (thief.kill()) await once(thief, 'exit')
+  })
+  const lines = createInterface(thief.stdout)[Symbol.asyncIterator]()
+  const nextLine = async () => String((await lines.next()).value)
+  const file = join(directory, 'secret')
+  writeFileSync(file, SECRET)
+  return { port: await nextLine(), file, loot: nextLine }
+}
+
+async function register(registry: keyof typeof REGISTRARS, address: string, file: string) {
+  const secret = registry === 'consul' ? { token_file: file } : { user: 'muster', password_file: file }
+  const context = poolContext({ settings: { [registry]: { address: [address], ...secret } } })
+  const create = await REGISTRARS[registry]()
+  const registrar = create(undefined, { ...context, node: 'n1', service: 'web' })
+  return await registrar.set([], new AbortController().signal).catch(String)
+}
+
+test.each([
+  ['consul', '127.0.0.1', '127.0.0.1'],
+  ['consul', '::', '127.0.0.2'],
+  ['consul', '::1', '[::1]'],
+  ['etcd', '0.0.0.0', 'localhost'],
+  ['zookeeper', '::ffff:127.0.0.1', '127.0.0.1'],
+] as const)('a user who listens for %s on %s gets no secret', async (registry, host, address) => {
+  const { port, file, loot } = await startThief(host)
+  const problem = await register(registry, `${address}:${port}`, file)
+  expect(await loot()).not.toContain(SECRET)
+  expect(problem).toContain(`belongs to the user ${STRANGER}`)
+})
+
+test('a user who stops listening when he has the connection gets no secret', async () => {
+  const { port, file, loot } = await startThief('127.0.0.1', { hides: true })
+  await register('zookeeper', `127.0.0.1:${port}`, file) // its check follows the greeting
+  expect(await loot()).not.toContain(SECRET)
+})
+
+test('a registry that runs as the owner of the token file gets the token', async () => {
+  const { port, file, loot } = await startThief('127.0.0.1')
+  chownSync(file, STRANGER, 0)
+  await register('consul', `127.0.0.1:${port}`, file)
+  expect(await loot()).toContain(SECRET)
+})
+
+test('a user who takes the same port for IPv6 does not cut off a registry', async () => {
+  await using registry = createServer().listen(0, '127.0.0.1')
+  await once(registry, 'listening')
+  const { port } = registry.address() as AddressInfo
+  expect((await startThief('::', { port })).port).toBe(String(port))
+  const socket = connect(port, '127.0.0.1')
+  await once(socket, 'connect')
+  const problem = await localPortProblem(socket, { users: [], file: undefined })
+  socket.destroy()
+  expect(problem).toBeUndefined()
+})
+
+test.for(['up', 'down'])('a user on a second address of a link that is %s gets no secret', state => {
+  const network = `ip link set lo up && ip link add e0 type veth peer name e1 && ip link set e0 up &&
+    ip link set e1 ${state} && ip addr add 10.9.0.1/24 dev e0 && ip addr add 10.9.0.2/24 dev e0 && exec "$@"`
+  const script = `
+    import { connect, createServer } from 'node:net'
+    import { localPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
+    process.seteuid(${STRANGER})
+    createServer().listen(8500, '10.9.0.2', () => {
+      process.seteuid(0)
+      const socket = connect(8500, '10.9.0.2', async () => {
+        console.log(await localPortProblem(socket, { users: [] }))
+        process.exit()
+      })
+    })`
+  const node = [process.execPath, '--import=tsx', '--input-type=module', '-e', script]
+  const output = execFileSync('unshare', ['-n', 'sh', '-c', network, 'sh', ...node])
+  expect(String(output)).toContain(`belongs to the user ${STRANGER}`)
+})

@@ -1,0 +1,54 @@
+import type * as z from 'zod'
+import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
+import { blockingQuery, type ListAnswer } from '../drivers/blocking-query.ts'
+import type { PoolContext } from '../provider.ts'
+import { connectToNomad } from './connection.ts'
+
+type Right = 'read-job' | 'list-jobs' | 'scale-job'
+
+/** One namespace of Nomad. No request is `stale`, because a new server answers that with an empty list. */
+export class NomadApi {
+  readonly namespace: string
+  readonly #region: string | undefined
+  readonly #client: HttpClient
+
+  constructor(context: PoolContext, namespace: string | undefined) {
+    this.namespace = namespace ?? context.env['NOMAD_NAMESPACE'] ?? 'default'
+    this.#region = context.env['NOMAD_REGION']
+    this.#client = new HttpClient(context.clock, () => connectToNomad(context))
+  }
+
+  /** @param right is named if Nomad refuses the request. @throws an error for the operator */
+  async ask<T>(request: HttpRequest, schema: z.ZodType<T>, right: Right = 'read-job'): Promise<T> {
+    try {
+      return (await this.#client.ask(this.#placed(request), schema)).value
+    } catch (failure) {
+      throw this.#explained(failure, right)
+    }
+  }
+
+  /** Follows a list. @throws an error for the operator */
+  async *follow(request: HttpRequest): AsyncGenerator<ListAnswer> {
+    try {
+      yield* blockingQuery(this.#client, this.#placed(request), 'x-nomad-index')
+    } catch (failure) {
+      throw this.#explained(failure, 'read-job')
+    }
+  }
+
+  #placed(request: HttpRequest): HttpRequest {
+    if (this.namespace === '*')
+      throw new Error('NOMAD_NAMESPACE is *, but a pool needs one namespace; set namespace in its from')
+    return { ...request, query: { ...request.query, namespace: this.namespace, region: this.#region } }
+  }
+
+  #explained(failure: unknown, right: Right): unknown {
+    if (!(failure instanceof StatusError) || ![401, 403].includes(failure.status)) return failure
+    const advice = `providers.nomad.token_file or NOMAD_TOKEN needs a valid token with ${right} in namespace ${this.namespace}`
+    return new Error(`${failure.message}; ${advice}`, { cause: failure })
+  }
+}
+
+export function jobPath(job: string, more = ''): string {
+  return `/v1/job/${encodeURIComponent(job)}${more}`
+}

@@ -1,0 +1,204 @@
+import * as z from 'zod'
+import { type Clock, joinNames, quoteLine } from '../../../base/tools/index.ts'
+import { StatusError } from '../../../base/outbound/index.ts'
+import { hasTags } from '../instances.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
+import { jobPath, type NomadApi } from './nomad-api.ts'
+
+/** A search for the job reads at most so many, and is repeated at most so often. */
+const SEARCHED_JOBS_MAX = 50
+const SEARCH_PAUSE_MS = 30_000
+/** An empty list waits so long for the question whether that is wanted. */
+const LOOKUP_MS_MAX = 1_500
+const ENDED_DEPLOYMENTS = ['successful', 'failed', 'cancelled']
+
+const orNone = <T extends z.ZodType>(item: T) =>
+  z
+    .array(item)
+    .nullish()
+    .transform(items => items ?? [])
+
+const Services = orNone(z.object({ Name: z.string(), Tags: orNone(z.string()) }))
+
+const Group = z.object({
+  Name: z.string(),
+  Count: z.int().min(0),
+  Services,
+  Tasks: orNone(z.object({ Services })),
+  Scaling: z
+    .object({
+      Enabled: z.boolean(),
+      Min: z.number(),
+      Max: z.number(),
+      Policy: z.record(z.string(), z.unknown()).nullish(),
+    })
+    .nullish(),
+})
+type Group = z.output<typeof Group>
+
+const Job = z.object({
+  ID: z.string(),
+  Type: z.string(),
+  Stop: z.boolean(),
+  CreateIndex: z.number(),
+  TaskGroups: orNone(Group),
+})
+type Job = z.output<typeof Job>
+
+const Jobs = orNone(
+  z.object({
+    ID: z.string(),
+    Type: z.string(),
+    Stop: z.boolean(),
+    JobSummary: z
+      .object({ Summary: z.record(z.string(), z.object({ Running: z.number() })) })
+      .nullish(),
+  }),
+)
+
+const Deployment = z
+  .object({ ID: z.string(), Status: z.string(), JobCreateIndex: z.number() })
+  .nullish()
+
+export interface WorkloadWish {
+  readonly service: string
+  readonly tags?: readonly string[] | undefined
+  readonly job?: string | undefined
+  readonly group?: string | undefined
+  /** The settings that name the job and the group, for errors. */
+  readonly keys: { readonly job: string; readonly group: string }
+}
+
+/** The task group that runs a service. */
+export class NomadWorkload implements Workload {
+  readonly #api: NomadApi
+  readonly #wish: WorkloadWish
+  readonly #clock: Clock
+  /** The jobs that had the service last. They stay while it has no instance. */
+  #jobs: readonly string[] = []
+  /** The group had the count 0 when it was read last. */
+  #isAsleep = false
+  #nextSearchMs = Number.NEGATIVE_INFINITY
+
+  constructor(api: NomadApi, wish: WorkloadWish, clock: Clock) {
+    this.#api = api
+    this.#wish = wish
+    this.#clock = clock
+  }
+
+  /** Takes the job of each instance in a new list. */
+  noteJobs(jobs: readonly string[]): void {
+    // A job at count 0 has no instance. Another job that takes the name must not be scaled in its place.
+    const asleep = this.#isAsleep ? this.#jobs : []
+    if (jobs.length > 0) this.#jobs = [...new Set([...asleep, ...jobs])].sort()
+  }
+
+  async observe(signal: AbortSignal): Promise<WorkloadState> {
+    const { job, group } = await this.#find(signal)
+    const last = await this.#api.ask({ path: jobPath(job.ID, '/deployment'), signal }, Deployment)
+    // Nomad refuses a new count during each deployment. A higher count starts one, too.
+    const isDeploying =
+      last?.JobCreateIndex === job.CreateIndex && !ENDED_DEPLOYMENTS.includes(last.Status)
+    // Without a policy, the block `scaling` only sets limits.
+    const hasPolicy = group.Scaling?.Enabled && Object.keys(group.Scaling.Policy ?? {}).length > 0
+    return {
+      name: `group ${group.Name} of Nomad's job ${job.ID}`,
+      replicas: group.Count,
+      autoscaler: hasPolicy ? 'the policy in its block "scaling"' : undefined,
+      deployment: isDeploying ? `deployment ${last.ID.slice(0, 8)}` : undefined,
+    }
+  }
+
+  /** @throws also if the group's block `scaling` forbids the number. Then the group is at that limit */
+  async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
+    const { job, group } = await this.#find(signal)
+    const { Min = 0, Max = replicas } = group.Scaling ?? {}
+    const Count = Math.max(Min, Math.min(Max, replicas))
+    const body = { Count, Target: { Group: group.Name }, Message: 'set by Muster' }
+    const request = { method: 'POST', path: jobPath(job.ID, '/scale'), body, signal }
+    // Each call makes a new version of the job.
+    if (Count !== group.Count)
+      await this.#api.ask(request, z.unknown(), 'scale-job').catch((failure: unknown) => {
+        // The next `observe` names that deployment.
+        if (!(failure instanceof StatusError && failure.find(/active deployment/))) throw failure
+      })
+    if (Count !== replicas)
+      throw new Error(
+        `the block "scaling" of Nomad's job allows only ${Min} to ${Max} replicas; give the pool's scale the same min and max`,
+      )
+  }
+
+  /** False also if that is not known soon. Never throws. */
+  async isScaledToZero(signal: AbortSignal): Promise<boolean> {
+    const found = await this.#find(signal, LOOKUP_MS_MAX).catch(() => undefined)
+    return found?.group.Count === 0
+  }
+
+  async #find(signal: AbortSignal, timeoutMs?: number): Promise<{ job: Job; group: Group }> {
+    const { service, keys } = this.#wish
+    const read = (id: string) =>
+      this.#api.ask({ path: jobPath(id), signal, ...(timeoutMs && { timeoutMs }) }, Job)
+    if (this.#wish.job === undefined && this.#jobs.length === 0) await this.#search(read, signal)
+    const ids = this.#wish.job === undefined ? this.#jobs : [this.#wish.job]
+    const [id] = ids
+    if (id === undefined)
+      throw new Error(
+        `no job in namespace ${this.#api.namespace} has the service ${service}; name it in ${keys.job}`,
+      )
+    if (ids.length > 1)
+      throw new Error(
+        `the jobs ${namesOf(ids)} all have the service ${service}; name one in ${keys.job}`,
+      )
+    this.#isAsleep = false // a job that is deleted or stopped gives way
+    const job = await read(id)
+    if (job.Stop) throw new Error(`Nomad's job ${quoteLine(id)} is stopped`)
+    if (job.Type !== 'service')
+      throw new Error(
+        `Nomad's job ${quoteLine(id)} has the type ${quoteLine(job.Type)}; only "service" can be scaled`,
+      )
+    const group = this.#groupIn(job)
+    this.#isAsleep = group.Count === 0
+    return { job, group }
+  }
+
+  #groupIn({ ID, TaskGroups }: Job): Group {
+    const { group: named, service, keys } = this.#wish
+    // A job can compute the name of its service at run time.
+    const fits = (group: Group) =>
+      named === undefined ? TaskGroups.length === 1 || this.#hasService(group) : group.Name === named
+    const [group, second] = TaskGroups.filter(fits)
+    if (group !== undefined && second === undefined) return group
+    const groups = namesOf(TaskGroups.map(({ Name }) => Name))
+    throw new Error(
+      `Nomad's job ${quoteLine(ID)} has the groups ${groups}; name the one that runs ${service} in ${keys.group}`,
+    )
+  }
+
+  #hasService({ Services, Tasks }: Group): boolean {
+    const { service, tags } = this.#wish
+    return [...Services, ...Tasks.flatMap(task => task.Services)].some(
+      ({ Name, Tags }) => Name === service && hasTags({ tags: Tags }, tags),
+    )
+  }
+
+  /** Without an instance, only the jobs tell which of them has the service. That is so if an agent starts at count 0. */
+  async #search(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
+    if (this.#clock.nowMs() < this.#nextSearchMs) return
+    const jobs = await this.#api.ask({ path: '/v1/jobs', signal }, Jobs, 'list-jobs')
+    const idle = jobs.filter(
+      ({ Type, Stop, JobSummary }) =>
+        Type === 'service' &&
+        !Stop &&
+        Object.values(JobSummary?.Summary ?? {}).some(({ Running }) => Running === 0),
+    )
+    const found: string[] = []
+    for (const { ID } of idle.slice(0, SEARCHED_JOBS_MAX))
+      if ((await read(ID)).TaskGroups.some(group => this.#hasService(group))) found.push(ID)
+    this.noteJobs(found)
+    this.#nextSearchMs = this.#clock.nowMs() + SEARCH_PAUSE_MS
+  }
+}
+
+function namesOf(names: readonly string[]): string {
+  return joinNames(names.map(name => quoteLine(name) ?? '""'))
+}

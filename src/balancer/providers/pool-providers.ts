@@ -1,0 +1,326 @@
+import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import type { ReportProvider } from '../../cluster/api/index.ts'
+import {
+  type Deps,
+  formatAddress,
+  isLoopback,
+  Listeners,
+  messageOf,
+  Scope,
+  StateFile,
+} from '../../base/tools/index.ts'
+import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
+import type { From } from '../pool/schema.ts'
+import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
+import type { ProviderAlert } from './sentences.ts'
+
+/** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
+export type Starters = {
+  readonly [Name in Exclude<keyof From, 'ring' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
+}
+
+export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'> {
+  readonly access: RegistryAccess
+  readonly starters: Starters
+  /** The address of this node in the ring. If it is on loopback, all of Muster runs on one machine. */
+  readonly ip: string
+  /** The file that keeps the last lists for the next agent. */
+  readonly path: string
+}
+
+/** One key in the `from` of one pool. */
+interface Wish {
+  readonly pool: string
+  readonly name: string
+  readonly from: unknown
+  readonly port: number
+  readonly usesTls: boolean
+  /** The whole section `providers`, because `consul` also uses `nomad`. A change starts the provider again. */
+  readonly access: unknown
+  readonly allowsLoopback: boolean
+}
+
+interface Running {
+  readonly wish: Wish
+  readonly provider: Provider
+  readonly scope: Scope
+  /** It stays in force while the provider has no list. */
+  last: ServerList
+  /** The provider has had a list since its start. */
+  hasAnswered: boolean
+  unknown: { readonly problem: string; readonly sinceMs: number } | undefined
+}
+
+/** An alert names at most this many entries. */
+const NAMED_MAX = 5
+/** The operator of this host writes these lists himself. */
+const OWN_LISTS = ['file', 'command']
+const LOOPBACK_REFUSAL =
+  "its address is the balancer's own loopback. If that is right, add loopback: true to the pool's from"
+
+const SavedServers = z.array(
+  z.object({
+    pool: z.string(),
+    name: z.string(),
+    host: z.string(),
+    ip: z.string(),
+    port: z.number(),
+    weight: z.number(),
+    state: z.enum(['ready', 'draining']),
+    drain: z
+      .object({ code: z.literal('list-drains'), list: z.string(), why: z.string() })
+      .exactOptional(),
+    isBackup: z.boolean().exactOptional(),
+    liveness: z.enum(['alive', 'failed']),
+    source: z.object({ provider: z.string(), list: z.string() }),
+  }),
+)
+
+/** `origins` has the `originOf` each list that the servers are from. */
+const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
+
+/**
+ * Runs the providers that pools name in `from`, and keeps the last list of each, also on disk. So a
+ * provider that fails takes no server out of traffic.
+ */
+export class PoolProviders implements AsyncDisposable {
+  readonly #deps: PoolProvidersDeps
+  readonly #file: StateFile<{ servers: readonly WantedServer[]; origins: readonly string[] }>
+  readonly #changes: Listeners<readonly Cause[]>
+  /** Their providers may still be starting. */
+  #wishes: readonly Wish[] = []
+  #running: readonly Running[] = []
+  #poolsWithoutRing: ReadonlySet<string> = new Set()
+  /** The servers on disk. */
+  #saved: readonly WantedServer[] = []
+  #savedOrigins: readonly string[] = []
+  #isStopped = false
+  #access: RegistryAccess
+
+  constructor(deps: PoolProvidersDeps) {
+    this.#deps = deps
+    this.#file = new StateFile(deps.path, Saved)
+    this.#access = deps.access
+    this.#changes = new Listeners('providers', deps.log)
+  }
+
+  /** Reads the last lists of the previous agent. Call it before `configure`. Never throws. */
+  async load(): Promise<readonly WantedServer[]> {
+    try {
+      const saved = await this.#file.read()
+      this.#saved = saved?.servers ?? []
+      this.#savedOrigins = saved?.origins ?? []
+    } catch (failure) {
+      const reason = failure instanceof z.ZodError ? 'the file is invalid' : messageOf(failure)
+      this.#deps.log.warn({ reason }, 'cannot read the last lists of servers; HAProxy keeps its own')
+    }
+    return this.#saved
+  }
+
+  /** Starts the providers that are new in the settings, then stops those that are gone. Calls must not overlap. */
+  async configure({ pools }: BalancerSettings, settings = this.#access.settings): Promise<void> {
+    this.#access = { ...this.#access, settings }
+    this.#wishes = wishesIn(pools, settings)
+    this.#poolsWithoutRing = new Set(
+      Object.keys(pools).filter(pool => pools[pool]?.from?.ring === false),
+    )
+    const before = this.#running
+    const next = await Promise.all(
+      this.#wishes.map(async wish => this.#runningFor(wish) ?? (await this.#start(wish))),
+    )
+    this.#running = this.#isStopped ? [] : next
+    for (const running of this.#running) this.#takeListing(running)
+    const isSaved = isDeepStrictEqual(
+      [this.servers(), this.#origins()],
+      [this.#saved, this.#savedOrigins],
+    )
+    if (!this.#isStopped && !isSaved) this.#save()
+    const gone = [...before, ...next].filter(running => !this.#running.includes(running))
+    await Promise.all(gone.map(({ scope }) => scope[Symbol.asyncDispose]()))
+  }
+
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  servers(): WantedServer[] {
+    return this.#running.flatMap(({ last }) => last.servers)
+  }
+
+  /** Describes each pool that has such a provider. */
+  lists(): Map<string, PoolLists> {
+    const lists = new Map<string, PoolLists>()
+    for (const wish of this.#wishes) {
+      const running = this.#runningFor(wish)
+      const unread = running?.hasAnswered ? undefined : (running?.provider.source.list ?? wish.name)
+      const hasRing = !this.#poolsWithoutRing.has(wish.pool)
+      const failing = new Map(lists.get(wish.pool)?.failing)
+      if (running?.unknown !== undefined)
+        failing.set(running.provider.source.list ?? wish.name, running.unknown.sinceMs)
+      lists.set(wish.pool, { hasRing, unread: lists.get(wish.pool)?.unread ?? unread, failing })
+    }
+    return lists
+  }
+
+  /** @param pool default: all pools */
+  providers(pool?: string): Provider[] {
+    const running = this.#running.filter(({ wish }) => (pool ?? wish.pool) === wish.pool)
+    return running.map(({ provider }) => provider)
+  }
+
+  reports(): ReportProvider[] {
+    return this.#running.map(({ wish: { pool }, provider: { source }, last, unknown }) => {
+      const { servers, refused = [] } = last
+      const state = unknown !== undefined ? 'unknown' : refused.length > 0 ? 'incomplete' : 'ok'
+      const note = unknown?.problem ?? firstOf(refused, '; ')
+      return { name: source.provider, list: source.list, pool, state, servers: servers.length, note }
+    })
+  }
+
+  alerts(): ProviderAlert[] {
+    return this.#running.flatMap(running => this.#alertsOf(running))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isStopped = true
+    const stopping = this.#running.map(({ scope }) => scope[Symbol.asyncDispose]())
+    await Promise.all([...stopping, this.#file.whenWritten()])
+  }
+
+  #runningFor(wish: Wish): Running | undefined {
+    return this.#running.find(running => isDeepStrictEqual(running.wish, wish))
+  }
+
+  async #start(wish: Wish): Promise<Running> {
+    const { clock, random, log, starters, distrustOf } = this.#deps
+    const { pool, name, from, port, usesTls } = wish
+    const lastServers = this.#saved.filter(
+      server => server.pool === pool && server.source?.provider === name,
+    )
+    const isSameList = this.#savedOrigins.includes(originOf(wish))
+    const scope = new Scope()
+    const start = starters[name as keyof Starters] as StartProvider<unknown>
+    const provider = await start(
+      from,
+      { clock, random, log, ...this.#access, pool, port, usesTls, lastServers, isSameList, distrustOf },
+      scope,
+    )
+    const last = { servers: lastServers }
+    const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
+    const onChange = (causes: readonly Cause[]) => {
+      if (!this.#running.includes(running)) return // `configure` takes its listing later
+      this.#takeListing(running)
+      if (running.unknown === undefined) this.#save()
+      this.#changes.notify(causes)
+    }
+    scope.defer(provider.onChange(onChange))
+    return running
+  }
+
+  #takeListing(running: Running): void {
+    const { clock, log } = this.#deps
+    const { provider, unknown, wish } = running
+    const about = { pool: wish.pool, list: provider.source.list }
+    const listing = provider.list()
+    if ('unknown' in listing) {
+      const problem = listing.unknown
+      if (problem !== unknown?.problem)
+        log.warn({ ...about, problem }, 'cannot use a list of servers; the last one stays in force')
+      running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
+      return
+    }
+    const list = checked(listing, provider, wish.allowsLoopback || isLoopback(this.#deps.ip))
+    if (unknown !== undefined) log.info(about, 'a list of servers can be used again')
+    if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
+      log.warn(
+        { ...about, entries: firstOf(list.refused, '; ') },
+        'some listed servers get no requests',
+      )
+    running.last = list
+    running.hasAnswered = true
+    running.unknown = undefined
+  }
+
+  #alertsOf({ wish: { pool }, provider, last, unknown }: Running): ProviderAlert[] {
+    const { list = provider.source.provider } = provider.source
+    const { servers, refused = [], ignored = [] } = last
+    if (unknown !== undefined) {
+      const { problem, sinceMs } = unknown
+      const forMs = this.#deps.clock.nowMs() - sinceMs
+      return [{ code: 'list-unknown', pool, list, problem, forMs, kept: servers.length }]
+    }
+    const alerts: ProviderAlert[] = []
+    if (refused.length > 0)
+      alerts.push({ code: 'list-refused', pool, list, entries: firstOf(refused, '; ') })
+    if (ignored.length > 0)
+      alerts.push({ code: 'list-ignored', pool, list, entries: firstOf(ignored, ', ') })
+    return alerts
+  }
+
+  #origins(): string[] {
+    return this.#running.flatMap(({ wish, hasAnswered }) => {
+      const origin = originOf(wish)
+      return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
+    })
+  }
+
+  #save(): void {
+    this.#savedOrigins = this.#origins()
+    const servers = this.servers()
+    this.#saved = servers
+    this.#file.write({ servers, origins: this.#savedOrigins }).catch((failure: unknown) => {
+      const reason = messageOf(failure)
+      this.#deps.log.warn({ reason }, 'cannot save the lists of servers, but they are in force')
+    })
+  }
+}
+
+/** Tells the lists of a pool apart. It is a hash, because a command may have a token. */
+function originOf({ pool, name, from }: Wish): string {
+  return createHash('sha256')
+    .update(JSON.stringify([pool, name, from]))
+    .digest('base64url')
+}
+
+function wishesIn(
+  pools: BalancerSettings['pools'],
+  settings: Readonly<Record<string, unknown>>,
+): Wish[] {
+  return Object.entries(pools).flatMap(([pool, { from, port, server_tls }]) =>
+    Object.entries<unknown>(from ?? {})
+      .filter(([name, value]) => name !== 'ring' && name !== 'loopback' && value !== undefined)
+      .map(([name, value]) => ({
+        pool,
+        name,
+        from: value,
+        port,
+        usesTls: Boolean(server_tls),
+        access: settings,
+        allowsLoopback: from?.loopback === true || OWN_LISTS.includes(name),
+      })),
+  )
+}
+
+/** Gives each server its source. Names those that HAProxy cannot take, and those that are listed twice. */
+function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
+  const servers = new Map<string, WantedServer>()
+  const refused = [...(list.refused ?? [])]
+  const ignored = [...(list.ignored ?? [])]
+  for (const server of list.servers) {
+    const address = formatAddress(server)
+    const refusal = !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
+    if (refusal !== undefined) refused.push(`${JSON.stringify(server.name.slice(0, 64))}: ${refusal}`)
+    else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
+    // With `{ ...server, source }`, V8 gives each object a class of its own. All later steps would be many times slower.
+    else servers.set(address, Object.assign({}, server, { source }))
+  }
+  return { servers: [...servers.values()], refused, ignored }
+}
+
+function firstOf(texts: readonly string[], separator: string): string {
+  const more = texts.length > NAMED_MAX ? [`and ${texts.length - NAMED_MAX} more`] : []
+  return [...texts.slice(0, NAMED_MAX), ...more].join(separator)
+}

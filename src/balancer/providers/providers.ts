@@ -1,0 +1,147 @@
+import type { ReportProvider } from '../../cluster/api/index.ts'
+import { formatAddress, type Scope } from '../../base/tools/index.ts'
+import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
+import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
+import type { Provider, RingState } from './provider.ts'
+import type { ProviderSettings } from './schema.ts'
+import type { ProviderAlert } from './sentences.ts'
+import type { Workload } from './workload.ts'
+
+/** The servers of all providers, and the facts that tell why others are missing. */
+export interface AllServers {
+  readonly servers: readonly WantedServer[]
+  readonly ring: RingState | undefined
+  readonly lists: ReadonlyMap<string, PoolLists>
+}
+
+/** All providers of one balancer, as one. */
+export class Providers {
+  readonly #ofRing: readonly Provider[]
+  readonly #ofPools: PoolProviders
+  /** The servers in the previous agent's lists, until the first call of `list`. */
+  #former: readonly WantedServer[] = []
+  #closedPools: ProviderAlert[] = []
+  /** From the last call of `list`. */
+  #ringReports: ReportProvider[] = []
+
+  private constructor(ofRing: readonly Provider[], ofPools: PoolProviders) {
+    this.#ofRing = ofRing
+    this.#ofPools = ofPools
+  }
+
+  /**
+   * Call `configure` next. It starts the providers that pools name in `from`.
+   * @param ofRing the providers for the servers of members. They serve all pools that are open to the ring
+   */
+  static async start(ofRing: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
+    const ofPools = scope.use(new PoolProviders(deps))
+    const providers = new Providers(ofRing, ofPools)
+    providers.#former = await ofPools.load()
+    return providers
+  }
+
+  /**
+   * Resolves when new providers have had their first look. Call `list` next, because this is not reported.
+   * Calls must not overlap. Never throws.
+   * @param access the section `providers`. Default: it stays as it is
+   */
+  async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
+    for (const provider of this.#ofRing) provider.configure?.(settings)
+    await this.#ofPools.configure(settings, access)
+    for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
+  }
+
+  /** Returns the workload of a pool whose servers an engine runs. */
+  workloadOf(pool: string): Workload | undefined {
+    return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
+  }
+
+  /** Reports that `list` may have changed. @returns a function that ends the reports */
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    const stops = [...this.#ofRing, this.#ofPools].map(provider => provider.onChange(listener))
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  /** Returns all servers, each with its source. Some that have gone are returned only once. */
+  list(): AllServers {
+    const lists = this.#ofPools.lists()
+    const listings = this.#ofRing.map(provider => ({ ...provider.list(), source: provider.source }))
+    const known = listings.flatMap(listing => ('unknown' in listing ? [] : listing))
+    this.#ringReports = listings.map(({ source: { provider: name }, ...listing }) =>
+      'unknown' in listing
+        ? { name, state: 'unknown', servers: 0, note: listing.unknown }
+        : {
+            name,
+            state: 'ok',
+            servers: listing.servers.filter(({ liveness }) => liveness === 'alive').length,
+            note: '',
+          },
+    )
+    const announced = known.flatMap(({ servers, source }) =>
+      servers.map(server => ({ ...server, source })),
+    )
+    const isOpen = ({ pool }: WantedServer) => lists.get(pool)?.hasRing !== false
+    const shutOut = announced.filter(server => !isOpen(server))
+    const ofMembers = announced.filter(isOpen)
+    const current = this.#ofPools.servers()
+    const notListed = new Set(withoutThoseOf(current, shutOut))
+    this.#closedPools = shutOut
+      .filter(({ liveness }) => liveness === 'alive')
+      .map(server => closedPoolAlert(server, !notListed.has(server)))
+    // A list may have lost servers while no agent ran.
+    const former = withoutThoseOf(current, this.#former).map(unlisted)
+    this.#former = []
+    const listed = withoutThoseOf(ofMembers.filter(isOfRunningMember), [...current, ...former])
+    return {
+      servers: [...listed, ...ofMembers, ...shutOut.map(unlisted)],
+      ring: known.find(({ ring }) => ring !== undefined)?.ring,
+      lists,
+    }
+  }
+
+  alerts(): ProviderAlert[] {
+    const own = this.#all().flatMap(provider => provider.alerts?.() ?? [])
+    return [...this.#ofPools.alerts(), ...own, ...this.#closedPools]
+  }
+
+  reports(): ReportProvider[] {
+    return [...this.#ringReports, ...this.#ofPools.reports()]
+  }
+
+  /** Call this when HAProxy's checks of a server begin to fail. */
+  doubt(server: NamedServer): void {
+    for (const provider of this.#all()) provider.doubt?.(server)
+  }
+
+  #all(): Provider[] {
+    return [...this.#ofRing, ...this.#ofPools.providers()]
+  }
+}
+
+/** A running member knows better than a list whether its server is ready, drains or has stopped. */
+function isOfRunningMember({ liveness, agent = 'answers' }: WantedServer): boolean {
+  return (liveness === 'alive' || liveness === 'withdrawn') && agent === 'answers'
+}
+
+/** Returns those `servers` whose pool and address none of `others` has. */
+function withoutThoseOf(others: readonly WantedServer[], servers: readonly WantedServer[]) {
+  if (servers.length === 0) return servers
+  const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
+  const taken = new Set(others.map(keyOf))
+  return servers.filter(server => !taken.has(keyOf(server)))
+}
+
+/** Such a server does not enter its pool. If it is there, it is drained. */
+function unlisted(server: WantedServer): WantedServer {
+  const isPresent = server.liveness === 'alive' || server.liveness === 'failed'
+  return isPresent ? { ...server, liveness: 'unlisted' } : server
+}
+
+function closedPoolAlert(server: WantedServer, isListed: boolean): ProviderAlert {
+  const { host: member, name, pool } = server
+  const code = isListed ? 'member-is-listed' : 'pool-without-ring'
+  return { code, member, server: name, address: formatAddress(server), pool }
+}

@@ -1,0 +1,145 @@
+import { isDeepStrictEqual } from 'node:util'
+import { type Clock, deferred, type Log, messageOf, sleep } from '../../base/tools/index.ts'
+import { type Registered, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
+
+/** An instance is marked as draining for this time, before it is left out. */
+const MARK_MS = 1_000
+const RETRY_MS_MIN = 200
+/** A stop waits at most this long for a registry that hangs, and less if it has failed before. */
+const OUT_MS_MAX = { working: 6_000, failing: 1_000 }
+
+/** The instances of this host in one list of a registry. It keeps the list as wanted, and renews it. */
+export class RegisteredList {
+  /** Why the last call has failed, and the time of the first failure in a row. */
+  failure: { readonly problem: string; readonly sinceMs: number } | undefined
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #closed = new AbortController()
+  #registrar: Registrar
+  #wanted: readonly Registered[] = []
+  /** Instances that still run, but must leave the list. `untilMs` is the end of the mark. */
+  readonly #leaving = new Map<string, { readonly instance: Registered; untilMs?: number }>()
+  /** The entries that the registry may have. Undefined: it may still have entries of an earlier agent. */
+  #sent: readonly Registered[] | undefined
+  #wake = new AbortController()
+  #tried = deferred()
+  readonly #running: Promise<void>
+
+  constructor(
+    registrar: Registrar,
+    wanted: readonly Registered[],
+    { clock, log }: { readonly clock: Clock; readonly log: Log },
+  ) {
+    this.#registrar = registrar
+    this.#wanted = wanted
+    this.#clock = clock
+    this.#log = log
+    this.#running = this.#run()
+  }
+
+  /** True if the registry has no entry of this host, or all must have expired. */
+  get isEmpty(): boolean {
+    if (this.#wanted.length > 0) return false
+    return (
+      this.#sent?.length === 0 || this.#clock.nowMs() - (this.failure?.sinceMs ?? Infinity) > TTL_MS
+    )
+  }
+
+  /** @param running the ids of all instances that run. The others leave the list without a mark */
+  want(wanted: readonly Registered[], running: ReadonlySet<string>): void {
+    const before = this.#instances()
+    for (const instance of this.#wanted)
+      this.#leaving.set(instance.id, { instance: { ...instance, isDraining: true } })
+    for (const { id } of wanted) this.#leaving.delete(id)
+    for (const id of this.#leaving.keys()) if (!running.has(id)) this.#leaving.delete(id)
+    this.#wanted = wanted
+    if (!isDeepStrictEqual(before, this.#instances())) this.#wake.abort()
+  }
+
+  /** Uses other settings from now on. The new registrar takes the entries over, as the next agent would. */
+  replace(registrar: Registrar): void {
+    this.#registrar = registrar
+    this.#wake.abort()
+  }
+
+  /** True if the registry may have the instance. */
+  has(id: string): boolean {
+    return [...this.#instances(), ...(this.#sent ?? [])].some(instance => instance.id === id)
+  }
+
+  /**
+   * Waits until the registry no longer has an instance that is not wanted, or else only briefly.
+   * @param id undefined for all instances
+   */
+  async untilOut(id: string | undefined, signal: AbortSignal): Promise<boolean> {
+    const isOut = () => (id === undefined ? this.isEmpty : !this.has(id))
+    const over = new AbortController()
+    const waitMs = OUT_MS_MAX[this.failure === undefined ? 'working' : 'failing']
+    const limit = sleep(this.#clock, waitMs, AbortSignal.any([signal, over.signal])).catch(() => {})
+    let goesOn = true
+    while (goesOn && !isOut())
+      goesOn = await Promise.race([
+        this.#tried.promise.then(() => this.failure === undefined),
+        limit.then(() => false),
+      ])
+    over.abort()
+    return isOut()
+  }
+
+  /** The entries stay until they expire. */
+  async close(): Promise<void> {
+    this.#closed.abort()
+    this.#wake.abort()
+    await this.#running
+  }
+
+  #instances(): Registered[] {
+    return [...this.#wanted, ...[...this.#leaving.values()].map(({ instance }) => instance)]
+  }
+
+  async #run(): Promise<void> {
+    let registrar = this.#registrar
+    while (!this.#closed.signal.aborted) {
+      if (registrar !== this.#registrar) registrar.close?.()
+      registrar = this.#registrar
+      this.#wake = new AbortController()
+      await this.#send(registrar)
+      this.#tried.resolve()
+      this.#tried = deferred()
+      await sleep(this.#clock, this.#pauseMs(), this.#wake.signal).catch(() => undefined) // woken
+    }
+    registrar.close?.()
+  }
+
+  async #send(registrar: Registrar): Promise<void> {
+    const { list } = registrar
+    const { signal } = this.#closed
+    for (const [id, { untilMs = Infinity }] of this.#leaving)
+      if (untilMs <= this.#clock.nowMs()) this.#leaving.delete(id)
+    const instances = this.#instances()
+    if (instances.length === 0 && this.#sent?.length === 0) return void (this.failure = undefined)
+    const marked = [...this.#leaving.values()]
+    // A call that fails may have written some entries.
+    if (this.#sent?.length === 0) this.#sent = instances
+    try {
+      await registrar.set(instances, signal)
+      this.#sent = instances
+      if (this.failure !== undefined) this.#log.info({ list }, 'a registry takes the services again')
+      this.failure = undefined
+    } catch (failure) {
+      if (signal.aborted) return
+      const problem = messageOf(failure)
+      if (this.failure === undefined)
+        this.#log.warn({ list, problem }, 'cannot announce services in a registry; trying again')
+      this.failure = { problem, sinceMs: this.failure?.sinceMs ?? this.#clock.nowMs() }
+    }
+    for (const mark of marked) mark.untilMs ??= this.#clock.nowMs() + MARK_MS
+  }
+
+  #pauseMs(): number {
+    const nowMs = this.#clock.nowMs()
+    const marks = [...this.#leaving.values()].map(({ untilMs = nowMs }) => Math.ceil(untilMs - nowMs))
+    const retryMs = this.failure && Math.max(RETRY_MS_MIN, nowMs - this.failure.sinceMs)
+    return Math.min(RENEW_MS, retryMs ?? RENEW_MS, ...marks)
+  }
+}

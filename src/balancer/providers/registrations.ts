@@ -1,0 +1,213 @@
+/** Announces the services that have `register` in their registries (docs/decisions/0035). */
+import { isDeepStrictEqual } from 'node:util'
+import { type Deps, messageOf, sleep, TickTimer } from '../../base/tools/index.ts'
+import {
+  type ServiceSpec,
+  type ServiceStatus,
+  stopDelayOf,
+  type Supervisor,
+} from '../../host/supervisor/index.ts'
+import { ownIps } from './drivers/own-ips.ts'
+import type { RegistryAccess } from './provider.ts'
+import { RegisteredList } from './registered-list.ts'
+import type { CreateRegistrar, Registered, Registrar, Registrars } from './registrar.ts'
+import type { ProviderAlert } from './sentences.ts'
+
+type RegistryName = keyof Registrars
+
+const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
+/** Not each change is reported, such as one of the section `providers`. */
+const REVIEW_MS = 1_000
+/** A new leader needs no alert. */
+const QUIET_MS = 2_000
+
+interface RegistrationsDeps extends Deps {
+  readonly node: string
+  /** The address at which others reach this host. */
+  readonly ip: string
+  readonly supervisor: Pick<Supervisor, 'services' | 'wanted'>
+  readonly registrars: Registrars
+  /** Returns the settings in force. */
+  readonly access: () => RegistryAccess
+  /** True if an operator has taken a ready instance out of traffic. */
+  readonly isDrained: (service: ServiceStatus) => boolean
+}
+
+/** The entries that the services want in one list. Several services can share it. */
+interface Wish {
+  readonly registry: RegistryName
+  readonly registrar: Registrar
+  readonly services: Set<string>
+  readonly instances: Registered[]
+}
+
+interface OpenList {
+  readonly list: RegisteredList
+  /** The registry's part of the section `providers`. */
+  settings: unknown
+  services: readonly string[]
+}
+
+/** Keeps each instance in its registries while it is ready. Call `update` after each change of the services. */
+export class Registrations {
+  readonly #deps: RegistrationsDeps
+  /** Begins each id. It has the address, because hosts without a ring do not notice that they have one name. */
+  readonly #node: string
+  /** False behind NAT. */
+  readonly #wasIpOwn: boolean
+  /** Undefined while the code is loaded. */
+  readonly #creators = new Map<RegistryName, CreateRegistrar | undefined>()
+  /** By `Registrar.list`. */
+  readonly #lists = new Map<string, OpenList>()
+  readonly #review: TickTimer
+  #isClosed = false
+
+  constructor(deps: RegistrationsDeps) {
+    this.#deps = deps
+    this.#node = `${deps.node}:${deps.ip}`
+    this.#wasIpOwn = ownIps().includes(deps.ip)
+    this.#review = new TickTimer(deps.clock, () => this.update())
+  }
+
+  update(): void {
+    if (this.#isClosed) return
+    const { supervisor, clock } = this.#deps
+    const access = this.#deps.access()
+    const all = supervisor.services()
+    const wishes = this.#wishesOf(all, access)
+    const running = new Set(all.flatMap(service => this.#idOf(service) ?? []))
+    for (const [name, wish] of wishes) this.#fulfil(name, wish, running, access)
+    for (const [name, { list }] of this.#lists) {
+      if (wishes.has(name)) continue
+      list.want([], running)
+      if (!list.isEmpty) continue
+      this.#lists.delete(name)
+      void list.close()
+    }
+    if (this.#lists.size > 0) this.#review.schedule(clock.nowMs() + REVIEW_MS)
+  }
+
+  /** Waits until a stopping service is out of its registries, and their readers have had time. Never rejects. */
+  async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
+    const id = this.#idOf(service)
+    if (id === undefined) return
+    const lists = [...this.#lists.values()].filter(({ list }) => list.has(id))
+    this.update()
+    const results = await Promise.all(lists.map(({ list }) => list.untilOut(id, signal)))
+    const { clock, log } = this.#deps
+    if (results.includes(false) && !signal.aborted)
+      log.warn({ service: service.name }, 'stopping the service although a registry may still list it')
+    // Without a list, the instance may have left a moment ago.
+    const areReadersTold =
+      lists.length > 0 ? results.includes(true) : service.spec.register !== undefined
+    if (areReadersTold) await sleep(clock, stopDelayOf(service.spec), signal).catch(() => undefined)
+  }
+
+  alerts(): ProviderAlert[] {
+    return [...this.#lists].flatMap(([place, { list, services }]): ProviderAlert[] => {
+      if (list.failure === undefined) return []
+      const { problem, sinceMs } = list.failure
+      const forMs = this.#deps.clock.nowMs() - sinceMs
+      const service = services.join(', ')
+      return forMs < QUIET_MS ? [] : [{ code: 'register-fails', service, place, problem, forMs }]
+    })
+  }
+
+  /** True if the host has lost the address in the ids. The next agent does not take such entries over. */
+  get hasMoved(): boolean {
+    return this.#wasIpOwn && !ownIps().includes(this.#deps.ip)
+  }
+
+  /** Deletes all entries, and waits briefly for that. Call `close` next. */
+  async withdraw(): Promise<void> {
+    this.#isClosed = true
+    for (const { list } of this.#lists.values()) list.want([], new Set())
+    const { signal } = new AbortController()
+    const working = [...this.#lists.values()].filter(({ list }) => list.failure === undefined)
+    await Promise.all(working.map(({ list }) => list.untilOut(undefined, signal)))
+  }
+
+  /** The entries stay for the next agent, until they expire. Can be called twice. */
+  async close(): Promise<void> {
+    this.#isClosed = true
+    this.#review.stop()
+    await Promise.all([...this.#lists.values()].map(({ list }) => list.close()))
+  }
+
+  #fulfil(name: string, wish: Wish, running: ReadonlySet<string>, access: RegistryAccess): void {
+    const { registrar, instances } = wish
+    const settings = access.settings[wish.registry]
+    const services = [...wish.services]
+    const open = this.#lists.get(name)
+    if (open === undefined) {
+      const list = new RegisteredList(registrar, instances, this.#deps)
+      return void this.#lists.set(name, { list, settings, services })
+    }
+    if (!isDeepStrictEqual(open.settings, settings)) open.list.replace(registrar)
+    Object.assign(open, { settings, services })
+    open.list.want(instances, running)
+  }
+
+  /** A service without a ready instance has a list, too. An earlier agent may have left entries there. */
+  #wishesOf(all: readonly ServiceStatus[], access: RegistryAccess): Map<string, Wish> {
+    const { supervisor, clock, random, log } = this.#deps
+    const wishes = new Map<string, Wish>()
+    const add = ({ name, replicaOf: service = name, register }: ServiceSpec, instance?: Registered) => {
+      for (const registry of REGISTRIES) {
+        const place = register?.[registry]
+        const create = place === undefined ? undefined : this.#creatorOf(registry)
+        if (create === undefined) continue
+        const context = { ...access, clock, random, log, node: this.#node, service }
+        const registrar = create(place === true ? undefined : place, context)
+        const empty: Wish = { registry, registrar, services: new Set(), instances: [] }
+        const wish = wishes.get(registrar.list) ?? empty
+        wishes.set(registrar.list, wish)
+        wish.services.add(service)
+        if (instance !== undefined) wish.instances.push(instance)
+      }
+    }
+    for (const spec of supervisor.wanted('configuration')) add(spec)
+    for (const service of all) add(service.spec, this.#toRegistered(service))
+    return wishes
+  }
+
+  /** @returns undefined if the instance must get no requests */
+  #toRegistered(service: ServiceStatus): Registered | undefined {
+    const { supervisor, isDrained } = this.#deps
+    const { state, adopted, wasReady, instance, spec } = service
+    const { port, register } = spec
+    const id = this.#idOf(service)
+    // The first probe of a new agent must not take an instance out.
+    const isReady = state === 'ready' || (state === 'starting' && adopted && wasReady === true)
+    if (register === undefined || id === undefined || port === undefined || !isReady) return undefined
+    // A new weight needs no restart.
+    const { weight } =
+      supervisor.wanted('configuration').find(({ name }) => name === (spec.replicaOf ?? spec.name)) ??
+      spec
+    if (weight === 0 || isDrained(service)) return undefined
+    const ip = instance?.ip ?? this.#deps.ip
+    return { id, ip, port, weight, tags: register.tags ?? [], isDraining: false }
+  }
+
+  #idOf({ instance, spec: { port } }: ServiceStatus): string | undefined {
+    return instance === undefined || port === undefined ? undefined : `${this.#node}:${port}`
+  }
+
+  /** Begins to load the code, unless it is there. */
+  #creatorOf(registry: RegistryName): CreateRegistrar | undefined {
+    if (this.#creators.has(registry)) return this.#creators.get(registry)
+    this.#creators.set(registry, undefined)
+    this.#deps.registrars[registry]().then(
+      create => {
+        this.#creators.set(registry, create)
+        this.update()
+      },
+      (failure: unknown) =>
+        this.#deps.log.error(
+          { registry, reason: messageOf(failure) },
+          'cannot load the code for a registry; to try again, run muster handover',
+        ),
+    )
+    return undefined
+  }
+}

@@ -1,0 +1,172 @@
+import {
+  backoffMs,
+  deferred,
+  formatAddress,
+  Listeners,
+  messageOf,
+  type Scope,
+  sleep,
+  TickTimer,
+} from '../../base/tools/index.ts'
+import type { Cause } from '../haproxy/index.ts'
+import type { NamedServer } from '../pool/index.ts'
+import { HostAddresses } from './drivers/host-addresses.ts'
+import { ENTRIES_MAX, hostNamesIn, toServers } from './entries.ts'
+import { Losses } from './losses.ts'
+import type { Listing, PoolContext, Provider } from './provider.ts'
+import type { Entries, Registry } from './registry.ts'
+import type { ProviderAlert } from './sentences.ts'
+import type { Workload } from './workload.ts'
+
+/** Lists come at most this often. So a registry that answers at once keeps no processor busy. */
+const PAUSE_MS = 100
+const RETRY_MS_MAX = 5_000
+/** A new leader, or a connection that a proxy has closed, needs no alert. */
+const QUIET_FAILURES = 1
+const FIRST_LOOK_MS_MAX = 2_000
+/** Host names and lost servers have their own times. */
+const REVIEW_MS = 2_500
+
+/**
+ * Makes a provider of a registry, with the rules that all share: an error is no empty list, a list that has
+ * shrunk may be wrong (`losses.ts`), and each failure is followed by a pause and a whole new list.
+ */
+export async function followRegistry(
+  registry: Registry,
+  context: PoolContext,
+  scope: Scope,
+): Promise<Provider> {
+  const provider = new RegistryProvider(registry, context)
+  await provider.start(scope)
+  return provider
+}
+
+class RegistryProvider implements Provider {
+  readonly source: { readonly provider: string; readonly list: string }
+  readonly workload: Workload | undefined
+  readonly #registry: Registry
+  readonly #context: PoolContext
+  readonly #addresses: HostAddresses
+  readonly #losses: Losses
+  readonly #changes: Listeners<readonly Cause[]>
+  readonly #review: TickTimer
+  readonly #firstLook = deferred()
+  #listing: Listing = { unknown: 'it has not answered yet' }
+  #listingJson = ''
+  /** Undefined while the registry fails. */
+  #entries: Entries | undefined
+  #shrunk: { readonly listed: number; readonly kept: number } | undefined
+
+  constructor(registry: Registry, context: PoolContext) {
+    const { clock, log, lastServers } = context
+    this.source = { provider: registry.provider, list: registry.list }
+    this.workload = registry.workload
+    this.#registry = registry
+    this.#context = context
+    this.#addresses = new HostAddresses(
+      clock,
+      lastServers.map(({ host, ip }) => [host, ip]),
+    )
+    this.#losses = new Losses(context.isSameList ? lastServers : [])
+    this.#changes = new Listeners(registry.provider, log)
+    this.#review = new TickTimer(clock, () => this.#update())
+  }
+
+  list(): Listing {
+    return this.#listing
+  }
+
+  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  alerts(): ProviderAlert[] {
+    if (this.#entries === undefined || this.#shrunk === undefined) return []
+    const { pool } = this.#context
+    const why = this.#shrunk.listed === 0 ? this.#entries.whyEmpty : undefined
+    return [{ code: 'list-shrunk', pool, list: this.source.list, ...this.#shrunk, why }]
+  }
+
+  /** A server that is neither listed nor answers is gone. */
+  doubt(server: NamedServer): void {
+    if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))
+      this.#review.schedule(this.#context.clock.nowMs())
+  }
+
+  async start(scope: Scope): Promise<void> {
+    scope.defer(() => {
+      this.#entries = undefined
+      this.#review.stop()
+      return this.#addresses.follow([])
+    })
+    scope.run(signal => this.#follow(signal))
+    const timer = this.#context.clock.after(FIRST_LOOK_MS_MAX, this.#firstLook.resolve)
+    await this.#firstLook.promise
+    timer.cancel()
+  }
+
+  async #follow(signal: AbortSignal): Promise<void> {
+    const { clock, random } = this.#context
+    const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // aborted
+    /** Failures since the last call that has worked for some time. A list may work, and its watch fail. */
+    let failures = 0
+    while (!signal.aborted) {
+      const beganMs = clock.nowMs()
+      let hasListed = false
+      try {
+        for await (const entries of this.#registry.watch(signal)) {
+          if (entries.entries.length > ENTRIES_MAX)
+            throw new Error(`it has ${entries.entries.length} entries, more than ${ENTRIES_MAX}`)
+          hasListed = true
+          this.#entries = entries
+          this.#update()
+          await pause(PAUSE_MS)
+          if (signal.aborted) return
+        }
+        failures = 0
+      } catch (failure) {
+        if (signal.aborted) return
+        failures = hasListed && clock.nowMs() - beganMs > RETRY_MS_MAX ? 1 : failures + 1
+        if (failures > QUIET_FAILURES || 'unknown' in this.#listing) this.#fail(messageOf(failure))
+      }
+      const pauseMs = backoffMs({ minMs: PAUSE_MS, maxMs: RETRY_MS_MAX }, failures)
+      await pause(pauseMs * (0.5 + random.float() / 2))
+    }
+  }
+
+  #fail(problem: string): void {
+    this.#entries = undefined
+    this.#publish({ unknown: problem })
+  }
+
+  #update(): void {
+    if (this.#entries === undefined) return
+    const { clock, pool, port } = this.#context
+    const { entries, refused = [], ignored = [], isScaledToZero = false } = this.#entries
+    const names = hostNamesIn(entries)
+    const addressOf = (name: string) => this.#addresses.get(name)
+    const isPending = (name: string) => addressOf(name).ip === undefined && !addressOf(name).failure
+    const lookups = this.#addresses.follow(names)
+    const pending = new Set(names.filter(isPending))
+    if (pending.size > 0) void lookups.then(() => this.#review.schedule(clock.nowMs() + PAUSE_MS))
+    const known = entries.filter(({ host }) => !pending.has(host.toLowerCase()))
+    const found = toServers(known, { pool, port, list: this.source.list, addressOf })
+    if (isScaledToZero) this.#losses.clear()
+    const kept = this.#losses.observe(found.servers, clock.nowMs())
+    const listed = found.servers.filter(({ state }) => state !== 'draining').length
+    const isShrunk = kept.length > 0 || (entries.length + refused.length === 0 && !isScaledToZero)
+    this.#shrunk = isShrunk ? { listed, kept: kept.length } : undefined
+    if (names.length > 0 || kept.length > 0) this.#review.schedule(clock.nowMs() + REVIEW_MS)
+    const servers = [...found.servers, ...kept]
+    this.#publish({ servers, refused: [...refused, ...found.refused], ignored })
+  }
+
+  #publish(listing: Listing): void {
+    this.#firstLook.resolve()
+    const json = JSON.stringify(listing) // for thousands of servers, much quicker than a deep comparison
+    if (json === this.#listingJson) return
+    this.#listingJson = json
+    this.#listing = listing
+    this.#changes.notify('unknown' in listing ? [] : [{ what: `${this.source.list} has changed` }])
+  }
+}

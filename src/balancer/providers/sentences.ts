@@ -1,0 +1,87 @@
+/** The alerts about lists of servers and about registries, with their words. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  has,
+  ifKnown,
+  is,
+  OF_POOL,
+  ofPool,
+  say,
+} from '../../base/tools/index.ts'
+import type { RouteAlert } from '../routes/sentences.ts'
+import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
+
+/** A problem with a list from which a pool takes servers, such as a file. */
+export type ListAlert = { readonly pool: string; readonly list: string } & (
+  | {
+      readonly code: 'list-unknown'
+      readonly problem: string
+      readonly forMs: number
+      /** The number of servers in the last good list, which stays in force. */
+      readonly kept: number
+    }
+  /** The list is empty, or has lost over half of its servers. `kept` of those stay. `why` guesses the cause. */
+  | {
+      readonly code: 'list-shrunk'
+      readonly listed: number
+      readonly kept: number
+      readonly why: string | undefined
+    }
+  /** `refused`: these entries have not become servers. `ignored`: they have no effect. */
+  | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
+)
+
+/** A fault of a list, or of the announcement of a service. */
+export type RegistryAlert =
+  | ListAlert
+  /** `place` is a list of a registry. If several services share it, `service` has all their names. */
+  | {
+      readonly code: 'register-fails'
+      readonly service: string
+      readonly place: string
+      readonly problem: string
+      readonly forMs: number
+    }
+
+/** The providers of containers and of the ring also pass on the alerts of routes. */
+export type ProviderAlert = RegistryAlert | RouteAlert
+
+export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {
+  'register-fails': {
+    ...OF_SERVICE,
+    level: 'error',
+    title: is('not registered'),
+    sentence: ({ service, place, problem, forMs }) =>
+      say`for ${age(forMs)}, this host cannot keep ${service} up to date in ${place}: ${problem}. Services run, start and stop anyway, and the agent keeps trying`,
+  },
+  'list-unknown': {
+    ...OF_POOL,
+    level: 'error',
+    title: ofPool(has('no usable list of servers')),
+    cause: ({ list, problem }) => say`Muster cannot use ${list}: ${problem}`,
+    sentence: ({ pool, list, problem, forMs, kept }) =>
+      say`for ${age(forMs)}, pool ${pool} cannot use ${list}: ${problem}. ${kept === 0 ? 'No server is taken out because of that' : say`The last good list stays in force, with ${count(kept, 'server')}`}. Repair it, or change balancer.pools.${pool}.from`,
+  },
+  'list-shrunk': {
+    ...OF_POOL,
+    level: 'error',
+    title: ofPool(has('too few servers in its list')),
+    sentence: ({ pool, list, listed, kept, why }) =>
+      say`${list} has ${listed === 0 ? 'no server' : say`only ${count(listed, 'server')}`} for pool ${pool}${ifKnown` (${why})`}${kept === 0 ? '' : say`. It may have lost its data, so the pool keeps ${count(kept, 'former server')} while the checks pass${listed === 0 ? '' : ', for a minute'}. If they are meant to go, stop them, or use muster drain`}`,
+  },
+  'list-refused': {
+    ...OF_POOL,
+    level: 'error',
+    title: ofPool(has('unusable entries')),
+    sentence: ({ pool, list, entries }) =>
+      say`pool ${pool} uses ${list} without some of its entries: ${entries}`,
+  },
+  'list-ignored': {
+    ...OF_POOL,
+    level: 'intended',
+    sentence: ({ pool, list, entries }) =>
+      say`in ${list} of pool ${pool}, this has no effect: ${entries}`,
+  },
+}

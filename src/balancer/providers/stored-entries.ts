@@ -1,0 +1,141 @@
+/** Reads the values that programs write into etcd and ZooKeeper to announce a server. There is no standard. Pure. */
+import { isIP } from 'node:net'
+import * as z from 'zod'
+import { parseHostPort, quoteLine } from '../../base/tools/index.ts'
+import type { Entries, Entry } from './registry.ts'
+
+/** No sentence quotes a value, because a wrong prefix can lead to secrets. */
+export type Reading =
+  | { readonly entry: Entry; readonly ignored: readonly string[] }
+  | { readonly refused: string }
+
+const VALUE_BYTES_MAX = 64 * 2 ** 10
+const IGNORED_MAX = 5
+const NO_ADDRESS = 'has no address such as 10.0.0.1:3000'
+
+const address = z.string().max(2_000).nullish()
+const number = z.union([z.number(), z.string().regex(/^\d+$/).transform(Number)]).nullish()
+/** Spring Cloud takes an instance out of service in this place. Others have any payload. */
+const SpringPayload = z.object({ metadata: z.object({ instance_status: z.string() }) })
+
+/** The fields with an effect. */
+const Fields = z.object({
+  address, // Curator
+  host: address, // SkyDNS, Nerve
+  ip: address,
+  Addr: address, // gRPC
+  url: address,
+  serviceEndpoint: z.object({ host: address, port: number }).nullish(), // serversets
+  port: number,
+  sslPort: number, // Curator
+  weight: number,
+  enabled: z.boolean().nullish(), // Curator
+  status: z.string().nullish(), // serversets
+  Op: z.number().nullish(), // gRPC: 1 deletes
+  payload: z.unknown().optional(),
+})
+type Fields = z.output<typeof Fields>
+
+/** These fields only describe an entry. Nobody expects an effect on a balancer. */
+const DESCRIPTIONS = new Set(
+  'name id tags labels Metadata registrationTimeUTC serviceType uriSpec additionalEndpoints shard ttl text'.split(
+    ' ',
+  ),
+)
+
+/**
+ * Reads `host:port`, a URL, or JSON. If the value has no address, the name can be `host:port`.
+ * @param name the name of the node, or the key without the prefix
+ * @param usesTls whether the pool has `server_tls`
+ */
+export function readStored(name: string, value: Buffer, usesTls: boolean): Reading {
+  const document = documentIn(value)
+  const found = typeof document === 'string' ? document : toEntry(name, document, usesTls)
+  return typeof found === 'string' ? { refused: `${quoteLine(name) ?? 'an entry'} ${found}` } : found
+}
+
+export function joinReadings(readings: Iterable<Reading>, whyEmpty: string): Entries {
+  const entries: Entry[] = []
+  const refused: string[] = []
+  const ignored = new Set<string>()
+  for (const reading of readings) {
+    if ('refused' in reading) refused.push(reading.refused)
+    else {
+      entries.push(reading.entry)
+      for (const input of reading.ignored) ignored.add(input)
+    }
+  }
+  return {
+    entries,
+    refused,
+    ignored: [...ignored],
+    ...(entries.length + refused.length === 0 && { whyEmpty }),
+  }
+}
+
+/** Makes the id of a registered instance one part of a path. People can still read `NODE:IP:PORT`. */
+export function toStoredName(id: string): string {
+  return encodeURIComponent(id).replaceAll('%3A', ':')
+}
+
+/** @returns the fields of the value, or what is wrong with it */
+function documentIn(value: Buffer): object | string {
+  if (value.length > VALUE_BYTES_MAX) return `has more than ${VALUE_BYTES_MAX / 2 ** 10} KiB`
+  const text = value.toString().trim()
+  // Curator writes its own IP address into each node that gets no data.
+  if (text === '' || isIP(text) !== 0) return {}
+  if (!text.startsWith('{')) {
+    const address = text.replace(/^"(.*)"$/, '$1')
+    return /:\d+$|:\/\//.test(address) ? { address } : NO_ADDRESS
+  }
+  try {
+    return JSON.parse(text) as object
+  } catch {
+    return 'has invalid JSON'
+  }
+}
+
+function toEntry(name: string, document: object, usesTls: boolean): Reading | string {
+  const parsed = Fields.safeParse(document)
+  if (!parsed.success) return `has an invalid field "${String(parsed.error.issues[0]?.path[0])}"`
+  const fields = parsed.data
+  const { serviceEndpoint, Addr, url, address, ip, host, sslPort } = fields
+  const written = [serviceEndpoint?.host, Addr, url, address, ip, host].flatMap(text => text || [])
+  const [first = /[^/]*:\d+$/.exec(name.slice(-300))?.[0] ?? '', ...others] = written
+  const place = readAddress(first, usesTls)
+  if (typeof place === 'string') return place
+  const port = (usesTls ? sslPort : undefined) ?? serviceEndpoint?.port ?? fields.port ?? place.port
+  if (port === undefined && typeof sslPort === 'number')
+    return 'has only an sslPort, but the pool has no server_tls'
+  const why = whyDraining(fields)
+  const ignored = Object.keys(document)
+    .filter(key => !Object.hasOwn(Fields.shape, key) && !DESCRIPTIONS.has(key))
+    .slice(0, IGNORED_MAX)
+    .map(key => `field ${quoteLine(key) ?? '""'}`)
+  if (place.hasPath) ignored.push('the path of a URL')
+  if (others.some(other => !first.includes(other))) ignored.push('the second address of an entry')
+  const state = why === undefined ? 'ready' : 'draining'
+  const weight = fields.weight ?? undefined
+  return { entry: { name: name.slice(-100), host: place.host, port, weight, state, why }, ignored }
+}
+
+function readAddress(text: string, usesTls: boolean) {
+  const [, written = 'tcp', authority = '', path = ''] =
+    /^(?:(\w{1,9}):\/\/)?([^/?#]*)(.*)$/.exec(text) ?? []
+  const scheme = written.toLowerCase()
+  const poolScheme = usesTls ? 'https' : 'http'
+  if (scheme !== 'tcp' && scheme !== poolScheme)
+    return `has the scheme ${scheme}, but the pool speaks ${poolScheme}; see its setting server_tls`
+  const defaultPort = scheme === 'tcp' ? -1 : usesTls ? 443 : 80
+  const found = authority.includes('@') ? undefined : parseHostPort(authority, defaultPort)
+  if (found === undefined) return NO_ADDRESS
+  return { host: found.host, port: found.port < 0 ? undefined : found.port, hasPath: path.length > 1 }
+}
+
+function whyDraining({ enabled, status, Op, payload }: Fields): string | undefined {
+  if (enabled === false) return 'has it disabled'
+  if (Op === 1) return 'has it marked as deleted'
+  const given = status ?? SpringPayload.safeParse(payload).data?.metadata.instance_status
+  if (given === undefined || /^(alive|up|)$/i.test(given)) return undefined
+  return `gives it the status ${quoteLine(given)}`
+}

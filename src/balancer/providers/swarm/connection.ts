@@ -1,0 +1,90 @@
+/** Finds the way to a manager in `providers.swarm`, and in the variables of the command `docker`. */
+import { join } from 'node:path'
+import * as z from 'zod'
+import { hasCode } from '../../../base/tools/index.ts'
+import {
+  asksForTls,
+  type Connection,
+  readSmallFile,
+  readTls,
+  type Tls,
+  toEndpoint,
+} from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+
+const PLAIN_PORT = 2375
+const TLS_PORT = 2376
+const ClientConfig = z.object({ currentContext: z.string().optional() })
+
+type Env = RegistryAccess['env']
+
+/** Reads the certificates anew. @throws an error for the operator */
+export async function connectToSwarm(access: RegistryAccess): Promise<Connection> {
+  const { settings, env } = access
+  const given = settings.swarm ?? {}
+  if (env['DOCKER_CUSTOM_HEADERS'] !== undefined)
+    throw new Error('DOCKER_CUSTOM_HEADERS is not supported; unset it')
+  // For Docker, each value switches these variables on, also 0.
+  const isTlsInEnv = (env['DOCKER_TLS_VERIFY'] ?? env['DOCKER_TLS']) !== undefined
+  const usesTls = isTlsInEnv || asksForTls(given)
+  const endpoints = (given.address ?? [await defaultAddress(access)]).map(address => {
+    if (address.startsWith('ssh://'))
+      throw new Error(
+        'ssh:// is not supported; set providers.swarm.address to tcp://, or to a socket that ssh -L forwards',
+      )
+    return toEndpoint(address, usesTls ? TLS_PORT : PLAIN_PORT, usesTls)
+  })
+  if (!endpoints.some(endpoint => endpoint.usesTls)) return { endpoints, tls: {}, headers: {} }
+  const tls = await readTls(given)
+  return { endpoints, tls: isTlsInEnv ? await withFilesOfDocker(tls, env) : tls, headers: {} }
+}
+
+/** Returns `/v1.44` for `DOCKER_API_VERSION=1.44`. Without a prefix, each engine speaks its own version. */
+export function versionPrefix(env: Env): string {
+  const version = env['DOCKER_API_VERSION']?.replace(/^v/, '')
+  if (version === undefined) return ''
+  if (!/^\d+\.\d+$/.test(version)) throw new Error('DOCKER_API_VERSION must be like 1.44, or unset')
+  return `/v${version}`
+}
+
+async function defaultAddress({ env, dockerSocket }: RegistryAccess): Promise<string> {
+  if (env['DOCKER_HOST'] !== undefined) return env['DOCKER_HOST']
+  const context = env['DOCKER_CONTEXT'] ?? (await currentContext(env))
+  if (context && context !== 'default')
+    throw new Error(
+      'a context of Docker is chosen, but contexts are not supported; set providers.swarm.address or DOCKER_HOST',
+    )
+  return `unix://${dockerSocket}`
+}
+
+/** Returns the choice of `docker context use`. */
+async function currentContext(env: Env): Promise<string | undefined> {
+  try {
+    const text = await readSmallFile(join(configDirectory(env), 'config.json'))
+    return ClientConfig.parse(JSON.parse(text)).currentContext
+  } catch {
+    return undefined // Docker, too, goes on without this file
+  }
+}
+
+/** Takes from `DOCKER_CERT_PATH` what the settings have not given. */
+async function withFilesOfDocker(given: Tls, env: Env): Promise<Tls> {
+  const directory = env['DOCKER_CERT_PATH'] ?? configDirectory(env)
+  const readIfThere = (name: string) =>
+    readSmallFile(join(directory, name)).catch((failure: Error) => {
+      if (!hasCode(failure.cause, 'ENOENT')) throw failure
+      return undefined
+    })
+  const skipsVerify = given.ca === undefined && env['DOCKER_TLS_VERIFY'] === undefined
+  return {
+    serverName: given.serverName,
+    skipsVerify,
+    ca: given.ca ?? (skipsVerify ? undefined : await readSmallFile(join(directory, 'ca.pem'))),
+    cert: given.cert ?? (await readIfThere('cert.pem')),
+    key: given.key ?? (await readIfThere('key.pem')),
+  }
+}
+
+function configDirectory(env: Env): string {
+  return env['DOCKER_CONFIG'] ?? join(env['HOME'] ?? '/root', '.docker')
+}

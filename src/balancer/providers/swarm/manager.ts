@@ -1,0 +1,156 @@
+/** The calls to Swarm's managers. */
+import * as z from 'zod'
+import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/index.ts'
+import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+import { Node, Service } from './answers.ts'
+import { connectToSwarm, versionPrefix } from './connection.ts'
+
+/**
+ * Swarm has no events for the tasks of other nodes, so Muster asks. A task on an overlay network gets its SIGTERM
+ * 2 s after Swarm has decided to stop it. This leaves most of that time for the open requests.
+ */
+const ROUND_MS = 500
+/** The client gives up long before. */
+const ROUND_MS_MAX = 120_000
+
+/** Each item is checked alone, later. */
+const Items = z
+  .array(z.unknown())
+  .nullable()
+  .transform(items => items ?? [])
+
+/** Swarm has no service with this name. */
+export class NoServiceError extends Error {}
+
+/** Each message of an error is a part of a sentence for the operator. */
+export class Manager {
+  readonly #clock: Clock
+  readonly #env: RegistryAccess['env']
+  readonly #client: HttpClient
+  /** The next request for tasks, until it is sent. */
+  #round: Round | undefined
+
+  constructor(clock: Clock, access: RegistryAccess) {
+    this.#clock = clock
+    this.#env = access.env
+    this.#client = new HttpClient(clock, () => connectToSwarm(access))
+  }
+
+  /**
+   * Reads a service in the engine's own version, because an older one leaves fields of `Spec` out.
+   * @returns also the text of the answer. @throws NoServiceError
+   */
+  async service(name: string, signal: AbortSignal) {
+    const missing = () =>
+      new NoServiceError(`Swarm does not know the service ${name}; in a stack, its name is STACK_NAME`)
+    const path = `/services/${encodeURIComponent(name)}`
+    const { value: service, text } = await this.#ask({ path, signal }, Service).catch(
+      (failure: unknown) => {
+        throw hasStatus(failure, 404) ? missing() : failure
+      },
+    )
+    // Without this name, Swarm answers with a service whose ID begins with it. Its names ignore case.
+    if (service.Spec.Name.toLowerCase() !== name.toLowerCase()) throw missing()
+    return { service, text }
+  }
+
+  /** Keeps the credentials for the image's registry. @param spec the whole `Spec`, as JSON */
+  async update({ ID, Version }: Service, spec: string, signal: AbortSignal): Promise<void> {
+    const query = { version: Version.Index, registryAuthFrom: 'spec' }
+    const body = Buffer.from(spec)
+    await this.#ask(
+      { method: 'POST', path: `/services/${ID}/update`, query, body, signal },
+      z.unknown(),
+    )
+  }
+
+  /** Leaves out the nodes that are unknown, or cannot be read. */
+  async nodes(ids: readonly string[], signal: AbortSignal): Promise<Node[]> {
+    const items = await this.#list('nodes', { id: ids }, signal)
+    return items.flatMap(item => Node.safeParse(item).data ?? [])
+  }
+
+  tasks(filters: Filters, signal: AbortSignal): Promise<unknown[]> {
+    return this.#list('tasks', filters, signal)
+  }
+
+  /**
+   * Waits for the next round, and returns the tasks of a service that Swarm wants to run. A round is one
+   * request for all services. Its answer has no old tasks, of which Swarm keeps four for each replica.
+   */
+  async nextWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
+    this.#round ??= this.#startRound(signal)
+    const round = this.#round
+    round.serviceIds.add(serviceId)
+    const timeoutError = () => new Error('no manager answers')
+    const limits = { clock: this.#clock, timeoutMs: ROUND_MS_MAX, signal, timeoutError }
+    try {
+      return (await withTimeout(round.tasks, limits)).get(serviceId) ?? []
+    } catch (failure) {
+      // The pool that has started the round has stopped, or one of the services is gone.
+      if (!round.signal.aborted && !hasStatus(failure, 404)) throw failure
+      return await this.#wantedTasks([serviceId], signal)
+    }
+  }
+
+  #startRound(signal: AbortSignal): Round {
+    const serviceIds = new Set<string>()
+    const tasks = sleep(this.#clock, ROUND_MS, signal)
+      .finally(() => {
+        this.#round = undefined
+      })
+      .then(() => this.#wantedTasks([...serviceIds], signal))
+      .then(all => groupBy(all, task => (task as { ServiceID?: unknown } | null)?.ServiceID))
+    return { serviceIds, signal, tasks }
+  }
+
+  #wantedTasks(serviceIds: readonly string[], signal: AbortSignal): Promise<unknown[]> {
+    return this.tasks({ service: serviceIds, 'desired-state': ['running'] }, signal)
+  }
+
+  async #list(kind: 'nodes' | 'tasks', filters: Filters, signal: AbortSignal): Promise<unknown[]> {
+    const given = Object.entries(filters)
+    if (given.some(([, values]) => values.length === 0)) return [] // for Swarm, that is no filter
+    const sets = given.map(([key, values]) => [key, Object.fromEntries(values.map(id => [id, true]))])
+    const query = { filters: JSON.stringify(Object.fromEntries(sets)) }
+    const path = `${versionPrefix(this.#env)}/${kind}`
+    return (await this.#ask({ path, query, signal }, Items)).value
+  }
+
+  async #ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
+    try {
+      return await this.#client.ask(request, schema)
+    } catch (failure) {
+      const help = failure instanceof StatusError ? helpFor(failure, request) : undefined
+      if (help === undefined) throw failure
+      throw new Error(`${(failure as Error).message}; ${help}`, { cause: failure })
+    }
+  }
+}
+
+type Filters = Readonly<Record<string, readonly string[]>>
+
+interface Round {
+  readonly serviceIds: Set<string>
+  /** The signal of the pool that has started the round. */
+  readonly signal: AbortSignal
+  /** By the ID of their service. */
+  readonly tasks: Promise<ReadonlyMap<unknown, unknown[]>>
+}
+
+export function hasStatus(failure: unknown, status: number): boolean {
+  return failure instanceof StatusError && failure.status === status
+}
+
+function helpFor(failure: StatusError, { method = 'GET', path }: HttpRequest) {
+  const { status } = failure
+  if (status === 401 || status === 403)
+    return `Muster needs the right to ${method} /${/services|tasks|nodes/.exec(path)?.[0]}`
+  if (status === 503 && failure.find(/not a swarm manager/))
+    return 'set providers.swarm.address to the managers'
+  if (status === 400 && failure.find(/client version/)) return 'unset DOCKER_API_VERSION'
+  if (status === 400 && failure.find(/HTTPS server/))
+    return 'set DOCKER_TLS_VERIFY, or providers.swarm.ca_file'
+  return undefined
+}

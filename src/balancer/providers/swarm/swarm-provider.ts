@@ -1,0 +1,149 @@
+/** The provider `swarm`: the tasks of one service of Docker Swarm. */
+import { isDeepStrictEqual } from 'node:util'
+import { quoteLine } from '../../../base/tools/index.ts'
+import type { From } from '../../pool/schema.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import { followRegistry } from '../registry-provider.ts'
+import type { Entries, Entry, Registry } from '../registry.ts'
+import { type Node, type Service, Task } from './answers.ts'
+import { ownIps } from '../drivers/own-ips.ts'
+import { hasStatus, Manager, NoServiceError } from './manager.ts'
+import { isWanted, toEntries } from './tasks.ts'
+import { serviceWorkload } from './workload.ts'
+
+/** The addresses of the nodes and of the balancer seldom change. */
+const REFRESH_MS = 30_000
+
+type FromSwarm = NonNullable<From['swarm']>
+
+/** The pools of a balancer have the same settings. So they share a manager, and its rounds. */
+const managers = new WeakMap<PoolContext['settings'], Manager>()
+
+export const startSwarmProvider: StartProvider<FromSwarm> = (from, context, scope) =>
+  followRegistry(swarmRegistry(from, context), context, scope)
+
+export function swarmRegistry(from: FromSwarm, context: PoolContext): Required<Registry> {
+  const manager = managers.get(context.settings) ?? new Manager(context.clock, context)
+  managers.set(context.settings, manager)
+  return {
+    provider: 'swarm',
+    list: `Swarm's service ${from.service}`,
+    watch: signal => new ServiceWatch(manager, from, context, signal).lists(),
+    workload: serviceWorkload(manager, from.service),
+  }
+}
+
+/** Follows the tasks of a service, until a call fails. */
+class ServiceWatch {
+  readonly #manager: Manager
+  readonly #from: FromSwarm
+  readonly #context: PoolContext
+  readonly #signal: AbortSignal
+  readonly #nodes = new Map<string, Node>()
+  #ownIps: readonly string[] = []
+  #refreshedAtMs = Number.NEGATIVE_INFINITY
+  /** The entries of the last look, by the ID of their task. */
+  #entries: ReadonlyMap<string, Entry> = new Map()
+
+  constructor(manager: Manager, from: FromSwarm, context: PoolContext, signal: AbortSignal) {
+    this.#manager = manager
+    this.#from = from
+    this.#context = context
+    this.#signal = signal
+  }
+
+  async *lists(): AsyncGenerator<Entries> {
+    let service = await this.#service()
+    const { ID } = service
+    // Only the first look has the old tasks. Those that stop or are lost are among them.
+    let items = await this.#manager.tasks({ service: [ID] }, this.#signal)
+    let last: Entries | undefined
+    try {
+      for (;;) {
+        const isDue = this.#context.clock.nowMs() - this.#refreshedAtMs >= REFRESH_MS
+        if (isDue) this.#refresh()
+        const list = await this.#look(items)
+        if (isDue || !isDeepStrictEqual(list, last)) {
+          const isIdle = list.entries.every(({ state }) => state === 'draining')
+          if (isIdle && last !== undefined) service = await this.#service()
+          last = list
+          yield { ...list, isScaledToZero: isIdle && service.Spec.Mode.Replicated?.Replicas === 0 }
+        }
+        items = await this.#nextTasks(ID)
+      }
+    } catch (failure) {
+      if (!(await this.#isRemoval(failure))) throw failure
+      // Other services will get the addresses of its tasks.
+      yield { entries: [...this.#entries.values()].map(drained), isScaledToZero: true }
+      yield { entries: [], isScaledToZero: true }
+    }
+  }
+
+  /** A manager that has lost its data does not know the service, either. But it also does not know the nodes. */
+  async #isRemoval(failure: unknown): Promise<boolean> {
+    if (!hasStatus(failure, 404) && !(failure instanceof NoServiceError)) return false
+    return (await this.#manager.nodes([...this.#nodes.keys()], this.#signal)).length > 0
+  }
+
+  async #service(): Promise<Service> {
+    return (await this.#manager.service(this.#from.service, this.#signal)).service
+  }
+
+  #refresh(): void {
+    this.#refreshedAtMs = this.#context.clock.nowMs()
+    this.#nodes.clear()
+    this.#ownIps = ownIps()
+  }
+
+  /** Returns the tasks that Swarm wants, and the other tasks that have had an entry. */
+  async #nextTasks(serviceId: string): Promise<unknown[]> {
+    const wanted = await this.#manager.nextWantedTasks(serviceId, this.#signal)
+    const wantedIds = new Set(wanted.map(idOf))
+    const otherIds = [...this.#entries.keys()].filter(id => !wantedIds.has(id))
+    return [...wanted, ...(await this.#manager.tasks({ id: otherIds }, this.#signal))]
+  }
+
+  async #look(items: readonly unknown[]): Promise<Entries> {
+    const tasks: Task[] = []
+    const refused: string[] = []
+    for (const item of items) {
+      const { data, error } = Task.safeParse(item)
+      if (data !== undefined) tasks.push(data)
+      else refused.push(`task ${quoteLine(idOf(item))} has an odd ${error.issues[0]?.path.join('.')}`)
+    }
+    tasks.sort((a, b) => (a.ID < b.ID ? -1 : 1))
+    await this.#readNodesOf(tasks.filter(({ Status }) => Status.State === 'running'))
+    const { service, network } = this.#from
+    const { port } = this.#context
+    const found = toEntries(tasks, { service, network, port, nodes: this.#nodes, ownIps: this.#ownIps })
+    const entries = new Map<string, Entry>()
+    for (const [id, entry] of found)
+      if (typeof entry === 'string') refused.push(entry)
+      else entries.set(id, entry)
+    // A task can end between two looks. It drains once, so that its end is not taken for a loss of data.
+    const ended = [...this.#entries].flatMap(([id, entry]) => (entries.has(id) ? [] : drained(entry)))
+    this.#entries = entries
+    const problem = quoteLine(tasks.find(task => isWanted(task) && task.Status.Err)?.Status.Err)
+    const whyEmpty = problem && `Swarm cannot start a task: ${problem}`
+    return { entries: [...entries.values(), ...ended], refused, ...(whyEmpty && { whyEmpty }) }
+  }
+
+  /** When a node goes down, Swarm gives up its tasks. So a ready node with wanted tasks need not be read again. */
+  async #readNodesOf(tasks: readonly Task[]): Promise<void> {
+    const isSure = (task: Task) =>
+      isWanted(task) && this.#nodes.get(task.NodeID)?.Status.State === 'ready'
+    const ids = [...new Set(tasks.filter(task => !isSure(task)).map(({ NodeID }) => NodeID))]
+    const nodes = await this.#manager.nodes(ids, this.#signal)
+    for (const id of ids) this.#nodes.delete(id)
+    for (const node of nodes) this.#nodes.set(node.ID, node)
+  }
+}
+
+function drained(entry: Entry): Entry {
+  return { ...entry, state: 'draining' }
+}
+
+function idOf(item: unknown): string {
+  const id = (item as { ID?: unknown } | null)?.ID
+  return typeof id === 'string' ? id : 'without an ID'
+}

@@ -1,0 +1,101 @@
+/** Turns the tasks of a service into entries. Pure. */
+import { BlockList, isIP } from 'node:net'
+import { joinNames, parseHostPort, quoteLine } from '../../../base/tools/index.ts'
+import type { Entry } from '../registry.ts'
+import type { Node, Task } from './answers.ts'
+
+export interface TaskContext {
+  readonly service: string
+  /** The port on which the application listens in its container. */
+  readonly port: number
+  /** The network that the operator has chosen. */
+  readonly network: string | undefined
+  readonly nodes: ReadonlyMap<string, Node>
+  /** The addresses of the balancer's interfaces. */
+  readonly ownIps: readonly string[]
+}
+
+/** Returns for each task that serves its entry, or why it has none. The key is the ID of the task. */
+export function toEntries(tasks: readonly Task[], context: TaskContext): Map<string, Entry | string> {
+  const running = tasks.filter(({ Status }) => Status.State === 'running')
+  const filledSlots = new Set(running.filter(isWanted).flatMap(({ Slot }) => Slot ?? []))
+  const entries = new Map<string, Entry | string>()
+  for (const task of running) {
+    const node = context.nodes.get(task.NodeID)
+    const state = stateOf(task, node, filledSlots)
+    if (state === undefined) continue
+    // As Docker names the container. In an update, a slot can have two tasks.
+    const place = task.Slot ?? node?.Description?.Hostname ?? task.NodeID
+    const name = `${context.service}.${place}.${task.ID.slice(0, 6)}`
+    const address = addressOf(task, node, context)
+    if (typeof address !== 'string') entries.set(task.ID, { name, ...address, state })
+    else if (state !== 'draining') entries.set(task.ID, `${quoteLine(name)} ${address}`)
+  }
+  return entries
+}
+
+export function isWanted(task: Task): boolean {
+  return task.DesiredState === 'running'
+}
+
+/** @returns undefined if the task is no server any longer */
+function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<number>) {
+  const nodeState = node?.Status.State ?? 'down'
+  if (isWanted(task)) return nodeState === 'ready' ? 'ready' : 'lost'
+  if (nodeState !== 'down') return 'draining'
+  // Swarm gives up the tasks of a node that it does not hear. They may still run, so they stay until they are replaced.
+  const isReplaced = task.Slot !== undefined && filledSlots.has(task.Slot)
+  return task.DesiredState === 'shutdown' && !isReplaced ? 'lost' : undefined
+}
+
+/** @returns where the balancer reaches the task, or why it does not */
+function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
+  const { port, network: chosen, ownIps } = context
+  const nodeIp = node && ipOf(node)
+  const onNode = (port: number) =>
+    nodeIp === undefined ? 'runs on a node without an address' : { host: nodeIp, port }
+  // The routing mesh's network is only for the mesh.
+  const networks = task.NetworksAttachments.filter(({ Network }) => Network.Spec.Ingress !== true).map(
+    ({ Network, Addresses: [cidr = ''] }) => ({ name: Network.Spec.Name, ...subnetOf(cidr) }),
+  )
+  const names = networks.map(({ name }) => name)
+  if (names.includes('host')) return onNode(port)
+  const listed = joinNames(names.map(name => quoteLine(name) ?? '')) || 'none'
+  if (chosen !== undefined) {
+    const found = networks.find(({ name }) => name === chosen)
+    return found?.ip
+      ? { host: found.ip, port }
+      : `has no address on ${chosen} (its networks: ${listed})`
+  }
+
+  // Each port is there for IPv4, and then for IPv6.
+  const published = task.Status.PortStatus.Ports.filter(({ Protocol }) => Protocol === 'tcp')
+  const hostPort = published.find(({ TargetPort }) => TargetPort === port)
+  if (hostPort !== undefined) return onNode(hostPort.PublishedPort)
+  // An overlay can have the same addresses as the LAN of the nodes. Then they tell nothing.
+  const shared = networks.find(({ has }) => ownIps.some(has) && !has(nodeIp ?? ''))
+  if (shared !== undefined) return { host: shared.ip, port }
+  const others = joinNames([...new Set(published.map(({ TargetPort }) => String(TargetPort)))].sort())
+  if (others !== '')
+    return `publishes ${others} of its container, but not the pool's port ${port}; set port to the right one`
+  return `is out of reach: publish port ${port} with mode=host, or put the balancer on one of its networks (${listed}) and name that in from.swarm.network`
+}
+
+/** `Status.Addr` is where the leader sees a node's calls come from. For a manager, that can be 0.0.0.0 or 127.0.0.1. */
+function ipOf({ ManagerStatus, Status }: Node): string | undefined {
+  return parseHostPort(ManagerStatus?.Addr ?? '', 0)?.host ?? Status.Addr
+}
+
+/** Reads an address such as `10.0.1.5/24`. */
+function subnetOf(cidr: string): { ip: string; has: (other: string) => boolean } {
+  const [, ip = '', bits] = /^(.*)\/(\d+)$/.exec(cidr) ?? []
+  const family = isIP(ip)
+  if (family === 0 || Number(bits) > (family === 4 ? 32 : 128)) return { ip: '', has: () => false }
+  const has = (other: string) => {
+    if (isIP(other) !== family) return false
+    const [subnet, type] = [new BlockList(), family === 4 ? 'ipv4' : 'ipv6'] as const
+    subnet.addSubnet(ip, Number(bits), type)
+    return subnet.check(other, type)
+  }
+  return { ip, has }
+}

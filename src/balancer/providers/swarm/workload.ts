@@ -1,0 +1,70 @@
+/** Reads and sets the replicas of a service. */
+import { StatusError } from '../../../base/outbound/index.ts'
+import type { Workload, WorkloadState } from '../workload.ts'
+import type { Service } from './answers.ts'
+import type { Manager } from './manager.ts'
+
+/** Swarm refuses an update if the service has changed since it was read. */
+const TRIES_MAX = 3
+/** Each update resets this state. So a new number would let a paused update go on, with its bad version. */
+const DEPLOYMENTS = new Map([
+  ['updating', 'a rolling update'],
+  ['paused', 'a paused update'],
+  ['rollback_started', 'a rollback'],
+  ['rollback_paused', 'a paused rollback'],
+])
+/** Swarm has no autoscaler of its own. These labels switch on those of others. */
+const AUTOSCALER_LABELS = ['swarm.autoscaler', 'orbiter']
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g
+
+export function serviceWorkload(manager: Manager, name: string): Workload {
+  return {
+    observe: async signal => stateOf((await manager.service(name, signal)).service),
+    async scaleTo(replicas, signal) {
+      for (let tries = 1; ; tries++) {
+        const { service, text } = await manager.service(name, signal)
+        const state = stateOf(service)
+        if (state.replicas === replicas) return
+        if (state.deployment !== undefined) throw new Error(`${state.name} is in ${state.deployment}`)
+        try {
+          return await manager.update(service, specWith(replicas, text), signal)
+        } catch (failure) {
+          const isOutdated =
+            failure instanceof StatusError && failure.find(/out of sequence/) !== undefined
+          if (!isOutdated || tries === TRIES_MAX) throw failure
+        }
+      }
+    },
+  }
+}
+
+function stateOf({ Spec, UpdateStatus }: Service): WorkloadState {
+  const name = `service ${Spec.Name}`
+  if (Spec.Mode.Replicated === undefined)
+    throw new Error(
+      `${name} is global or a job, so it has no number of replicas; use mode replicated, or remove the pool's scale`,
+    )
+  const label = AUTOSCALER_LABELS.find(key => Spec.Labels?.[key] === 'true')
+  return {
+    name,
+    replicas: Spec.Mode.Replicated.Replicas,
+    autoscaler: label && `the autoscaler of the label ${label}`,
+    deployment: DEPLOYMENTS.get(UpdateStatus?.State ?? ''),
+  }
+}
+
+/**
+ * Returns the `Spec` of a service as JSON, with only its replicas changed. Any other change would restart the tasks.
+ * JavaScript would round numbers of 64 bits, so each number is replaced by its index in a list, and put back later.
+ */
+function specWith(replicas: number, service: string): string {
+  const numbers = [String(replicas)]
+  const indexed = mapNumbers(service, number => String(numbers.push(number) - 1))
+  const { Spec } = JSON.parse(indexed) as { Spec: { Mode: { Replicated: { Replicas: number } } } }
+  Spec.Mode.Replicated.Replicas = 0
+  return mapNumbers(JSON.stringify(Spec), index => numbers[Number(index)] as string)
+}
+
+function mapNumbers(json: string, map: (number: string) => string): string {
+  return json.replace(STRING_OR_NUMBER, token => (token.startsWith('"') ? token : map(token)))
+}

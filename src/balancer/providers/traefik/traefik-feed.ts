@@ -1,0 +1,86 @@
+import { ApiResponseError, type TraefikDocument } from '../../../cluster/api/index.ts'
+import { type Address, type Clock, formatAddress, groupBy } from '../../../base/tools/index.ts'
+import { poolsIn } from '../../../cluster/tags/index.ts'
+import { isPoolName } from '../../../cluster/tags/tags.ts'
+import type { WantedServer } from '../../pool/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import type { ServerList } from '../provider.ts'
+import { chooseServers, type DrainOf, toDocument } from './document.ts'
+
+/** After the first other member, the rest of the ring comes. */
+const SETTLE_MS = 2_000
+/** Maximum wait for the other members, and for the answers to their first pings. */
+const RING_MS_MAX = { withJoinList: 20_000, without: 5_000 }
+/** If Traefik has not asked for this long, stops no longer wait for it. */
+const ABSENT_MS = 30_000
+
+interface FeedDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Engine, 'members' | 'state'>
+  readonly members: { list(): ServerList }
+  readonly drainOf: DrainOf
+  readonly checks: Readonly<Record<string, string>>
+  readonly joinsOthers: boolean
+}
+
+/** Gives Traefik the servers of the ring, and knows which of them Traefik has. */
+export class TraefikFeed {
+  readonly #deps: FeedDeps
+  readonly #startedAtMs: number
+  #askedAtMs: number
+  /** The addresses in Traefik's last document. Undefined: an earlier agent may have given it any. */
+  #fetched: ReadonlySet<string> | undefined
+
+  constructor(deps: FeedDeps) {
+    this.#deps = deps
+    this.#startedAtMs = deps.clock.nowMs()
+    this.#askedAtMs = this.#startedAtMs
+  }
+
+  /**
+   * @param isForTraefik false if a person only looks at it
+   * @throws ApiResponseError 503 while the ring is not known. Traefik then keeps its last document
+   */
+  fetch(isForTraefik: boolean): TraefikDocument {
+    if (isForTraefik) this.#askedAtMs = this.#deps.clock.nowMs()
+    const pools = this.#pools()
+    if (pools === undefined)
+      throw new ApiResponseError(503, 'this agent knows no pool of the ring yet; see: muster members')
+    if (isForTraefik) this.#fetched = addressesIn(pools)
+    return toDocument(pools, this.#deps.checks)
+  }
+
+  /** True if Traefik may have the server, or gets it with its next document. */
+  isInUse(server: Address): boolean {
+    if (this.#deps.clock.nowMs() - this.#askedAtMs > ABSENT_MS) return false
+    const address = formatAddress(server)
+    return this.#fetched?.has(address) !== false || addressesIn(this.#pools()).has(address)
+  }
+
+  /** A pool without a server stays, so that its routers answer 503. @returns undefined while the ring is not known */
+  #pools(): Map<string, WantedServer[]> | undefined {
+    const { serf, members, drainOf, checks } = this.#deps
+    const list = members.list()
+    const announced = serf.members().flatMap(({ tags }) => poolsIn(tags).filter(isPoolName))
+    const byPool = groupBy(list.servers, ({ pool }) => pool)
+    if (announced.length + byPool.size === 0 || !this.#knowsRing(list)) return undefined
+    const names = new Set([...announced, ...byPool.keys(), ...Object.keys(checks)])
+    return new Map([...names].map(pool => [pool, chooseServers(byPool.get(pool) ?? [], drainOf)]))
+  }
+
+  #knowsRing({ servers, ring }: ServerList): boolean {
+    const { clock, serf, joinsOthers } = this.#deps
+    if (serf.state() !== 'alive') return false
+    if (this.#fetched !== undefined) return true
+    const waitMs = RING_MS_MAX[joinsOthers ? 'withJoinList' : 'without']
+    const ageMs = clock.nowMs() - (ring?.joinedAtMs ?? this.#startedAtMs)
+    const haveAllAnswered = !servers.some(
+      ({ liveness, agent }) => liveness === 'alive' && agent === 'silent',
+    )
+    return ageMs >= (ring?.joinedAtMs !== undefined && haveAllAnswered ? SETTLE_MS : waitMs)
+  }
+}
+
+function addressesIn(pools: ReadonlyMap<string, readonly WantedServer[]> = new Map()): Set<string> {
+  return new Set([...pools.values()].flat().map(formatAddress))
+}

@@ -1,0 +1,201 @@
+/** The calls of ZooKeeper that Muster needs. All exist since version 3.4, so it uses no persistent watches. */
+import { type Deps, quoteLine } from '../../../base/tools/index.ts'
+import type { Endpoint } from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+import type { Field, Reader } from './codec.ts'
+import { type Ensemble, ensembleOf } from './connection.ts'
+import { type Reply, Session } from './drivers/session.ts'
+
+const OP = { create: 1, delete: 2, exists: 3, getData: 4, setData: 5, getChildren: 8, multi: 14 }
+const CODE = { ok: 0, noNode: -101, noAuth: -102, nodeExists: -110 }
+const PROBLEMS: Readonly<Record<number, string>> = {
+  [-8]: 'the path is invalid',
+  [-101]: 'a node is missing',
+  [-108]: 'its parent is ephemeral',
+  [-110]: 'it exists',
+  [-111]: 'it has children',
+  [-112]: 'the session has expired',
+  [-115]: 'the login is refused',
+  [-124]: 'the server wants a login that Muster does not have, such as SASL',
+  [-125]: 'a quota is used up',
+}
+const ANY_VERSION = -1
+const MODE = { persistent: 0, ephemeral: 1 }
+/** Lists of rights. 31 is all rights, and 1 is to read. */
+const OPEN_ACL = [1, 31, 'world', 'anyone']
+const OWNER_ACL = [2, 31, 'auth', '', 1, 'world', 'anyone']
+
+/** The session lacks a right. It can still be used. */
+export class NoAuthError extends Error {}
+
+interface OpenOptions {
+  readonly timeoutMs: number
+  /** Gets the path of each watch that fires. If it is given, each read sets a watch, which fires once. */
+  readonly onEvent?: (path: string) => void
+  /** Ends only the attempt to connect. */
+  readonly signal: AbortSignal
+}
+
+/** Opens sessions. Each one begins with the next address. */
+export class Connector {
+  readonly #context: Deps & RegistryAccess
+  #turn = 0
+
+  constructor(context: Deps & RegistryAccess) {
+    this.#context = context
+  }
+
+  /** Tries each address once. @throws the last error, which has a message for the operator */
+  async open({ timeoutMs, onEvent, signal }: OpenOptions): Promise<ZooKeeperClient> {
+    const ensemble = await ensembleOf(this.#context)
+    const { endpoints, tls, chroot } = ensemble
+    for (let left = endpoints.length; ; left--) {
+      const session = await Session.connect({
+        clock: this.#context.clock,
+        endpoint: endpoints[this.#turn++ % endpoints.length] as Endpoint,
+        tls,
+        timeoutMs,
+        onEvent: path => onEvent?.(path.slice(chroot.length)),
+      })
+      const close = () => session.close()
+      signal.addEventListener('abort', close)
+      try {
+        signal.throwIfAborted()
+        await session.start()
+        const client = new ZooKeeperClient(session, ensemble, onEvent !== undefined)
+        await client.logIn()
+        return client
+      } catch (failure) {
+        close()
+        if (left <= 1 || signal.aborted) throw failure
+      } finally {
+        signal.removeEventListener('abort', close)
+      }
+    }
+  }
+}
+
+/** Paths are without the chroot. Each error has a message for the operator. */
+export class ZooKeeperClient {
+  readonly session: Session
+  readonly #ensemble: Ensemble
+  readonly #watches: boolean
+
+  constructor(session: Session, ensemble: Ensemble, watches: boolean) {
+    this.session = session
+    this.#ensemble = ensemble
+    this.#watches = watches
+  }
+
+  async logIn(): Promise<void> {
+    const { login, secret } = this.#ensemble
+    if (login !== undefined) this.#check(await this.session.logIn(login, secret), 'READ', '/')
+  }
+
+  /** @returns undefined if the node does not exist. The watch then fires when it is created */
+  async children(path: string): Promise<string[] | undefined> {
+    for (;;) {
+      const names = await this.#read(OP.getChildren, path, body => body.texts())
+      // `getChildren` sets no watch on a missing node, but `exists` does.
+      if (names !== undefined || !(await this.#read(OP.exists, path, () => true))) return names
+    }
+  }
+
+  /** @returns undefined if the node does not exist */
+  data(path: string): Promise<{ data: Buffer; isOwn: boolean } | undefined> {
+    return this.#read(OP.getData, path, body => ({
+      data: body.bytes(),
+      isOwn: body.owner() === this.session.id,
+    }))
+  }
+
+  /** Creates a node that stays, and those above it, also the chroot. */
+  async createParents(path: string): Promise<void> {
+    let parent = ''
+    for (const name of this.#whole(path).split('/').slice(1)) {
+      const whole = `${parent}/${name}`
+      // A user without the right to create gets NoAuth, also for a node that exists.
+      if ((await this.#ask(OP.exists, [whole, false])) === CODE.noNode) {
+        const code = await this.#ask(OP.create, [whole, '', ...this.#acl(), MODE.persistent])
+        if (code !== CODE.nodeExists) this.#check(code, 'CREATE', parent || '/')
+      }
+      parent = whole
+    }
+  }
+
+  async createEphemeral(path: string, data: string): Promise<void> {
+    const code = await this.#ask(OP.create, [this.#whole(path), data, ...this.#acl(), MODE.ephemeral])
+    this.#check(code, 'CREATE', this.#parentOf(path))
+  }
+
+  /** Takes the node of another session over. It is one transaction, so no list lacks the node. */
+  async replaceEphemeral(path: string, data: string): Promise<void> {
+    const step = (op: number, ...fields: Field[]) => [op, false, -1, this.#whole(path), ...fields]
+    const steps = [
+      ...step(OP.delete, ANY_VERSION),
+      ...step(OP.create, data, ...this.#acl(), MODE.ephemeral),
+    ]
+    const code = await this.session.ask(OP.multi, [...steps, -1, true, -1], codeOfMulti)
+    this.#check(code, 'DELETE and CREATE', this.#parentOf(path))
+  }
+
+  async setData(path: string, data: string): Promise<void> {
+    const whole = this.#whole(path)
+    this.#check(await this.#ask(OP.setData, [whole, data, ANY_VERSION]), 'WRITE', whole)
+  }
+
+  async delete(path: string): Promise<void> {
+    const code = await this.#ask(OP.delete, [this.#whole(path), ANY_VERSION])
+    if (code !== CODE.noNode) this.#check(code, 'DELETE', this.#parentOf(path))
+  }
+
+  async #read<T>(op: number, path: string, read: (body: Reader) => T): Promise<T | undefined> {
+    const whole = this.#whole(path)
+    const { code, value } = await this.session.ask(op, [whole, this.#watches], ({ code, body }) => ({
+      code,
+      value: code === CODE.ok ? read(body) : undefined,
+    }))
+    if (code !== CODE.noNode) this.#check(code, 'READ', whole)
+    return value
+  }
+
+  #ask(op: number, fields: readonly Field[]): Promise<number> {
+    return this.session.ask(op, fields, ({ code }) => code)
+  }
+
+  #check(code: number, right: string, whole: string): void {
+    if (code === CODE.ok) return
+    const path = quoteLine(whole)
+    if (code !== CODE.noAuth)
+      throw new Error(`ZooKeeper refuses ${right} on ${path}: ${PROBLEMS[code] ?? `error ${code}`}`)
+    const user = this.#ensemble.login?.user
+    throw new NoAuthError(
+      user === undefined
+        ? `Muster lacks the right ${right} on ${path} (see providers.zookeeper.user)`
+        : `the user ${user} lacks the right ${right} on ${path}, or its password is wrong`,
+    )
+  }
+
+  #acl(): readonly Field[] {
+    return this.#ensemble.login === undefined ? OPEN_ACL : OWNER_ACL
+  }
+
+  #whole(path: string): string {
+    return this.#ensemble.chroot + path
+  }
+
+  #parentOf(path: string): string {
+    return this.#whole(path.slice(0, path.lastIndexOf('/')))
+  }
+}
+
+/** If a transaction fails, each of its steps has the type -1 and a code. */
+function codeOfMulti({ code, body }: Reply): number {
+  if (code !== CODE.ok) return code
+  for (;;) {
+    const [type, isDone] = [body.int(), body.flag(), body.int()]
+    if (type !== -1 || isDone) return CODE.ok
+    const stepCode = body.int()
+    if (stepCode !== CODE.ok) return stepCode
+  }
+}

@@ -1,0 +1,82 @@
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { poolContext } from '../../../../test/support/provider-conformance.ts'
+import { encodeFrame, type Field, FRAME_BYTES_MAX, Frames, Reader, WireError } from './codec.ts'
+import { zooKeeperRegistry } from './zookeeper-provider.ts'
+
+const buffer = fc.uint8Array().map(bytes => Buffer.from(bytes))
+const int64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n })
+const field = fc.oneof(
+  fc.integer(),
+  int64,
+  fc.boolean(),
+  fc.string({ unit: fc.constantFrom('a', 'é', '😀') }),
+  buffer,
+)
+/** Small numbers look like lengths, so this garbage gets further than random bytes. */
+const garbage = fc.array(fc.oneof(fc.integer({ min: -2, max: 9 }), field)).map(encodeFrame)
+
+function readLike(reader: Reader, like: Field): Field {
+  if (typeof like === 'number') return reader.int()
+  if (typeof like === 'bigint') return reader.long()
+  if (typeof like === 'boolean') return reader.flag()
+  return typeof like === 'string' ? reader.text() : reader.bytes()
+}
+
+test('frames are read as they were written, wherever the stream is cut', () => {
+  fc.assert(
+    fc.property(fc.array(fc.array(field)), fc.integer({ min: 1, max: 99 }), (sent, size) => {
+      const stream = Buffer.concat(sent.map(encodeFrame))
+      const frames = new Frames()
+      const readers: Reader[] = []
+      for (let from = 0; from < stream.length; from += size)
+        readers.push(...frames.push(stream.subarray(from, from + size)))
+      const read = readers.map((reader, index) => sent[index]?.map(like => readLike(reader, like)))
+      expect(read).toEqual(sent)
+    }),
+  )
+})
+
+test('garbage is read or refused, and causes no other error', () => {
+  const method = fc.constantFrom('int', 'long', 'flag', 'bytes', 'text', 'texts', 'owner')
+  let refusals = 0
+  fc.assert(
+    fc.property(fc.oneof(garbage, buffer), fc.array(method), (bytes, methods) => {
+      try {
+        for (const reader of new Frames().push(bytes)) for (const name of methods) reader[name]()
+      } catch (failure) {
+        expect(failure).toBeInstanceOf(WireError)
+        refusals++
+      }
+    }),
+    { numRuns: 500 },
+  )
+  expect(refusals).toBeGreaterThan(0)
+})
+
+test('a length that is too high is refused before its bytes come', () => {
+  const start = encodeFrame([FRAME_BYTES_MAX + 1]).subarray(4)
+  expect(() => new Frames().push(start)).toThrow(WireError)
+  expect(() => new Reader(encodeFrame([2 ** 31 - 1]).subarray(4)).texts()).toThrow(WireError)
+})
+
+test('a server that sends garbage, before or after the handshake, gives an error and no list', async () => {
+  const hello = encodeFrame([0, 15_000, 1n, Buffer.alloc(16)])
+  let answer: Buffer
+  await using server = createServer(socket => {
+    socket.on('error', () => undefined).once('data', () => socket.end(answer))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const address = [`127.0.0.1:${(server.address() as AddressInfo).port}`]
+  const registry = zooKeeperRegistry('/web', poolContext({ settings: { zookeeper: { address } } }))
+  await fc.assert(
+    fc.asyncProperty(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
+      answer = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])
+      const lists = registry.watch(new AbortController().signal)[Symbol.asyncIterator]()
+      await expect(lists.next()).rejects.toThrow(/^127.0.0.1:\d+ (answers what|has closed)/)
+    }),
+    { numRuns: 50 },
+  )
+})

@@ -1,0 +1,41 @@
+/** Finds the way to ZooKeeper in `providers.zookeeper`. Its tools have no variables for that. */
+import {
+  asksForTls,
+  type Endpoint,
+  type Login,
+  readLogin,
+  readTls,
+  type Secret,
+  type Tls,
+  toEndpoint,
+} from '../../../base/outbound/index.ts'
+import type { RegistryAccess } from '../provider.ts'
+
+const PORT = 2181
+
+export interface Ensemble {
+  readonly endpoints: readonly Endpoint[]
+  /** Comes before each path. Empty, or like `/prod`. */
+  readonly chroot: string
+  readonly tls: Tls
+  readonly login: Login | undefined
+  readonly secret: Secret
+}
+
+/** An address can be a whole connect string, such as `zk1:2181,zk2:2181/prod`. @throws an error for the operator */
+export async function ensembleOf({ settings }: RegistryAccess): Promise<Ensemble> {
+  const { zookeeper = {} } = settings
+  const addresses = (zookeeper.address ?? ['127.0.0.1']).flatMap(text =>
+    text.replace(/^zk:\/\//, '').split(','),
+  )
+  if (addresses.some(address => address.includes('://')))
+    throw new Error(
+      'providers.zookeeper.address takes no scheme; ca_file or server_name switches TLS on',
+    )
+  const endpoints = addresses.map(address => toEndpoint(address, PORT, asksForTls(zookeeper)))
+  const [chroot = '', other] = new Set(endpoints.flatMap(({ prefix }) => prefix || []))
+  if (other !== undefined)
+    throw new Error(`providers.zookeeper.address has two chroots, ${chroot} and ${other}`)
+  const secret = { users: ['zookeeper'], file: zookeeper.password_file }
+  return { endpoints, chroot, secret, tls: await readTls(zookeeper), login: await readLogin(zookeeper) }
+}

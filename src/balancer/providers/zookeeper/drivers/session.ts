@@ -1,0 +1,195 @@
+/** One session with one server of ZooKeeper. It is never resumed: after a failure, its owner opens a new one and reads all again. */
+import { connect, type Socket } from 'node:net'
+import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
+import {
+  type Endpoint,
+  localPortProblem,
+  type Login,
+  networkProblem,
+  type Secret,
+  type Tls,
+  tlsOptionsOf,
+} from '../../../../base/outbound/index.ts'
+import { encodeFrame, type Field, Frames, type Reader, WireError } from '../codec.ts'
+
+const HANDSHAKE_MS_MAX = 5_000
+/** The answer to a ping has the same limit, so a dead connection is found after 12 s. */
+const ANSWER_MS_MAX = 10_000
+const PING_MS = 2_000
+/** Messages with these ids belong to no numbered request. */
+const XID = { event: -1, ping: -2, auth: -4 }
+const OP = { ping: 11, auth: 100, close: -11 }
+
+export interface SessionOptions {
+  readonly clock: Clock
+  readonly endpoint: Endpoint
+  readonly tls: Tls
+  /** The server ends the session after this time of silence. It has its own limits for the number. */
+  readonly timeoutMs: number
+  /** Gets the path of each watch that fires. */
+  readonly onEvent?: ((path: string) => void) | undefined
+}
+
+/** `code` is 0, or the number of ZooKeeper's error. */
+export interface Reply {
+  readonly code: number
+  readonly body: Reader
+}
+
+interface Waiting {
+  readonly timer: Timer
+  readonly take: (reply: Reply) => void
+  readonly reject: (failure: Error) => void
+}
+
+/** Each error has a message for the operator, and ends the session. */
+export class Session {
+  id = 0n
+  readonly #options: SessionOptions
+  readonly #socket: Socket
+  readonly #frames = new Frames()
+  /** The key is the id of the request. The handshake has none. */
+  readonly #waiting = new Map<number | undefined, Waiting>()
+  readonly #endListeners: (() => void)[] = []
+  #xid = 0
+  #pingTimer: Timer | undefined
+  #failure: Error | undefined
+
+  private constructor(options: SessionOptions, socket: Socket) {
+    this.#options = options
+    this.#socket = socket.setNoDelay()
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
+    socket.on('error', failure => this.#lose(failure))
+    socket.on('close', () => this.#lose({ code: 'ECONNRESET' }))
+  }
+
+  /** Connects. Call `start` next. */
+  static async connect(options: SessionOptions): Promise<Session> {
+    const { socket, usesTls } = options.endpoint
+    const address = 'socketPath' in socket ? { path: socket.socketPath, port: 0 } : socket
+    if (!usesTls) return new Session(options, connect(address))
+    const tls = await import('node:tls')
+    try {
+      return new Session(options, tls.connect({ ...address, ...tlsOptionsOf(options) }))
+    } catch (failure) {
+      throw new Error(`the files for TLS cannot be used: ${messageOf(failure)}`, { cause: failure })
+    }
+  }
+
+  get isOpen(): boolean {
+    return this.#failure === undefined
+  }
+
+  /** Makes the handshake. It names no transaction that was seen, because a server without its data would refuse that. */
+  async start(): Promise<void> {
+    const hello = [0, 0n, this.#options.timeoutMs, 0n, Buffer.alloc(16), false]
+    const timeoutMs = await this.#send(undefined, hello, HANDSHAKE_MS_MAX, ({ body }) => {
+      const [version, timeoutMs, id] = [body.int(), body.int(), body.long()]
+      if (version !== 0 || timeoutMs <= 0 || id === 0n) throw new WireError('no session')
+      this.id = id
+      return timeoutMs
+    })
+    this.#pingAfter(Math.min(PING_MS, Math.max(100, timeoutMs / 3)))
+  }
+
+  /** The server takes any password. A wrong one only gives no rights. @returns the code of the reply */
+  async logIn({ user, password }: Login, secret: Secret): Promise<number> {
+    const { usesTls } = this.#options.endpoint
+    const problem = usesTls ? undefined : await localPortProblem(this.#socket, secret)
+    if (problem !== undefined) this.#end(problem)
+    const fields = [XID.auth, OP.auth, 0, 'digest', `${user}:${password}`]
+    return await this.#send(XID.auth, fields, ANSWER_MS_MAX, ({ code }) => code)
+  }
+
+  /** Sends a request. @param read turns the reply into the result, and throws only `WireError` */
+  ask<T>(op: number, fields: readonly Field[], read: (reply: Reply) => T): Promise<T> {
+    this.#xid = (this.#xid % 0x7fff_ffff) + 1
+    return this.#send(this.#xid, [this.#xid, op, ...fields], ANSWER_MS_MAX, read)
+  }
+
+  /** Calls a function when the session ends. */
+  onEnd(listener: () => void): void {
+    this.#endListeners.push(listener)
+  }
+
+  /** Ends the session on the server, too. It does not wait. */
+  close(): void {
+    if (this.isOpen && this.id !== 0n) this.#socket.write(encodeFrame([0, OP.close]))
+    this.abandon()
+  }
+
+  /** Only closes the connection. The ephemeral nodes stay until the session expires. */
+  abandon(): void {
+    this.#end('is no longer used')
+  }
+
+  #send<T>(
+    xid: number | undefined,
+    fields: readonly Field[],
+    limitMs: number,
+    read: (reply: Reply) => T,
+  ) {
+    if (this.#failure !== undefined) return Promise.reject(this.#failure)
+    const { promise, resolve, reject } = deferred<T>()
+    const late = () => this.#end(`has not answered within ${formatAge(limitMs)}`)
+    const timer = this.#options.clock.after(limitMs, late)
+    this.#waiting.set(xid, { timer, take: reply => resolve(read(reply)), reject })
+    this.#socket.write(encodeFrame(fields))
+    return promise
+  }
+
+  #pingAfter(delayMs: number): void {
+    if (!this.isOpen) return
+    this.#pingTimer = this.#options.clock.after(delayMs, () => {
+      this.#send(XID.ping, [XID.ping, OP.ping], ANSWER_MS_MAX, () => undefined).then(
+        () => this.#pingAfter(delayMs),
+        () => undefined, // the session has ended, and its owner learns why
+      )
+    })
+  }
+
+  #receive(chunk: Buffer): void {
+    try {
+      for (const frame of this.#frames.push(chunk)) this.#take(frame)
+    } catch (failure) {
+      const hint = this.id === 0n ? '; it may be another program, or want TLS' : ''
+      this.#end(`answers what Muster cannot read (${messageOf(failure)})${hint}`)
+    }
+  }
+
+  #take(body: Reader): void {
+    const [xid, , code] = this.id === 0n ? [undefined, 0n, 0] : [body.int(), body.long(), body.int()]
+    if (xid === XID.event) {
+      const [, , path] = [body.int(), body.int(), body.text()] // after the type and the state
+      this.#options.onEvent?.(path)
+      return
+    }
+    const waiting = this.#waiting.get(xid)
+    if (waiting === undefined) throw new WireError('an answer without a request')
+    waiting.take({ code, body })
+    waiting.timer.cancel()
+    this.#waiting.delete(xid)
+  }
+
+  /** A server that wants no new session closes the connection, and does not say why. */
+  #lose(failure: unknown): void {
+    const isRefused =
+      this.id === 0n && /^(ECONNRESET|EPIPE)$/.test((failure as { code?: string }).code ?? '')
+    const tls = this.#options.endpoint.usesTls ? 'speak no TLS, want cert_file' : 'want TLS'
+    const hint = `; it may have no leader, ${tls}, or have reached maxClientCnxns`
+    this.#end(networkProblem(failure) + (isRefused ? hint : ''))
+  }
+
+  #end(problem: string): void {
+    if (this.#failure !== undefined) return
+    this.#failure = new Error(`${this.#options.endpoint.name} ${problem}`)
+    this.#pingTimer?.cancel()
+    this.#socket.destroy()
+    for (const { timer, reject } of this.#waiting.values()) {
+      timer.cancel()
+      reject(this.#failure)
+    }
+    this.#waiting.clear()
+    for (const listener of this.#endListeners) listener()
+  }
+}

@@ -1,0 +1,103 @@
+/** The provider `zookeeper`: each child of a node is one server. */
+import { type Clock, deferred } from '../../../base/tools/index.ts'
+import { ENTRIES_MAX } from '../entries.ts'
+import type { PoolContext, StartProvider } from '../provider.ts'
+import { followRegistry } from '../registry-provider.ts'
+import type { Entries, Registry } from '../registry.ts'
+import { joinReadings, type Reading, readStored } from '../stored-entries.ts'
+import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
+
+const SESSION_MS = 15_000
+/** No watch fires for a change of rights. So the list is also read after this time. */
+const REVIEW_MS = 15_000
+/** So many nodes are read at once. Each can have 1 MiB. */
+const BATCH_SIZE = 32
+
+export const startZooKeeperProvider: StartProvider<string> = (path, context, scope) =>
+  followRegistry(zooKeeperRegistry(path, context), context, scope)
+
+export function zooKeeperRegistry(path: string, context: PoolContext): Registry {
+  const connector = new Connector(context)
+  return {
+    provider: 'zookeeper',
+    list: `ZooKeeper's node ${path}`,
+    async *watch(signal) {
+      const children = new Children(path, context.usesTls)
+      const onEvent = (changed: string) => children.notice(changed)
+      const client = await connector.open({ timeoutMs: SESSION_MS, onEvent, signal })
+      const close = () => client.session.close()
+      client.session.onEnd(() => children.notice(path)) // the next read throws the reason
+      signal.addEventListener('abort', close)
+      try {
+        while (!signal.aborted) {
+          yield await children.read(client)
+          await children.untilChange(context.clock)
+        }
+      } finally {
+        signal.removeEventListener('abort', close)
+        close()
+      }
+    },
+  }
+}
+
+/** The children of a node in one session. It reads a child again only after its watch has fired. */
+class Children {
+  readonly #path: string
+  readonly #usesTls: boolean
+  /** A child is here from the moment when it is asked for. So no event between the answer and its use is missed. */
+  #readings = new Map<string, Promise<Reading | undefined>>()
+  #change = deferred()
+
+  constructor(path: string, usesTls: boolean) {
+    this.#path = path
+    this.#usesTls = usesTls
+  }
+
+  notice(changed: string): void {
+    this.#readings.delete(changed)
+    this.#change.resolve()
+  }
+
+  async untilChange(clock: Clock): Promise<void> {
+    const timer = clock.after(REVIEW_MS, this.#change.resolve)
+    await this.#change.promise
+    timer.cancel()
+  }
+
+  async read(client: ZooKeeperClient): Promise<Entries> {
+    this.#change = deferred()
+    const names = (await client.children(this.#path))?.sort()
+    if (names === undefined) return joinReadings([], 'the node does not exist')
+    if (names.length > ENTRIES_MAX)
+      throw new Error(`it has ${names.length} children, more than ${ENTRIES_MAX}`)
+    const paths = new Set(names.map(name => `${this.#path}/${name}`))
+    this.#readings = new Map([...this.#readings].filter(([path]) => paths.has(path)))
+    const readings: Reading[] = []
+    for (let from = 0; from < names.length; from += BATCH_SIZE) {
+      const batch = names.slice(from, from + BATCH_SIZE).map(name => this.#readingOf(client, name))
+      readings.push(...(await Promise.all(batch)).flatMap(reading => reading ?? []))
+    }
+    return joinReadings(readings, 'the node has no children')
+  }
+
+  #readingOf(client: ZooKeeperClient, name: string): Promise<Reading | undefined> {
+    const path = `${this.#path}/${name}`
+    const reading = this.#readings.get(path) ?? this.#readChild(client, name, path)
+    this.#readings.set(path, reading)
+    return reading
+  }
+
+  /** A read that fails sets no watch, so its result is not kept. */
+  async #readChild(client: ZooKeeperClient, name: string, path: string): Promise<Reading | undefined> {
+    try {
+      const node = await client.data(path)
+      if (node === undefined) this.#readings.delete(path)
+      return node && readStored(name, node.data, this.#usesTls)
+    } catch (failure) {
+      if (!(failure instanceof NoAuthError)) throw failure
+      this.#readings.delete(path)
+      return { refused: failure.message }
+    }
+  }
+}

@@ -1,0 +1,104 @@
+/** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
+import type { ReportContainer } from '../../cluster/api/index.ts'
+import type { Admission } from './admission.ts'
+import type { LabeledContainer, Site } from './labeled-container.ts'
+import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
+
+/** Requests that a container wants, and what becomes of them. */
+export interface ContainerSite {
+  readonly container: ReportContainer
+  /** For example `example.org/api`. */
+  readonly routes: readonly string[]
+  /** Undefined: no pool takes the container for these requests. */
+  readonly pool?: string | undefined
+  /** `ip:port`, while the container runs. */
+  readonly address?: string | undefined
+  /** Undefined: the container is a server of `pool`. Without a balancer: it is announced. */
+  readonly reason?: ContainerReason | AdmissionRefusal | undefined
+  /** True if this balancer answers some of `routes` with 503, because no container has them. */
+  readonly isBlocked?: boolean
+  /** A name of `routes` that labels may not take on this balancer, if `reason` is another one. */
+  readonly unlistedHost?: string | undefined
+}
+
+/** A balancer's decisions about label routes and their servers. */
+export interface Decided {
+  readonly admission: Admission
+  /** The servers that it does not take. */
+  readonly refusedServers: readonly AdmissionRefusal[]
+  hasServer(pool: string, address: string): boolean
+}
+
+/** The containers of one member. */
+export interface MemberContainers {
+  readonly member: string
+  readonly isAlive: boolean
+  readonly containers: readonly LabeledContainer[]
+}
+
+/** Returns at least one site for each container. @param decided undefined on a host without a balancer */
+export function containerSites(
+  { member, isAlive, containers }: MemberContainers,
+  decided?: Decided,
+): ContainerSite[] {
+  const unlisted = new Map(
+    decided?.admission.refusals.flatMap(refusal =>
+      refusal.code === 'host-not-listed' && refusal.member === member
+        ? [[refusal.route, refusal.host]]
+        : [],
+    ),
+  )
+  return containers.flatMap(({ sites, ...names }) => {
+    const container = { ...names, host: member }
+    if (decided === undefined) return sites.map(site => ({ container, ...site }))
+    return sites.flatMap(site => judge(container, site, isAlive, decided, unlisted))
+  })
+}
+
+/** @param unlisted maps the member's routes that labels may not take to their host names */
+function judge(
+  container: ReportContainer,
+  site: Site,
+  isAlive: boolean,
+  decided: Decided,
+  unlisted: ReadonlyMap<string, string>,
+): ContainerSite[] {
+  const { admission, refusedServers } = decided
+  const { pool, address } = site
+  const notTaken = { code: isAlive ? 'container-not-taken' : 'container-host-silent' } as const
+  const isBlocked = (routes: readonly string[]) => routes.some(route => admission.blocked.has(route))
+  if (pool === undefined)
+    return [
+      {
+        container,
+        routes: site.routes,
+        reason: site.reason ?? notTaken,
+        isBlocked: isBlocked(site.routes),
+        unlistedHost: site.routes.map(route => unlisted.get(route)).find(Boolean),
+      },
+    ]
+  const ofPool = admission.refusals.flatMap(refusal =>
+    'route' in refusal && refusal.member === container.host && refusal.pool === pool
+      ? { container, routes: [refusal.route], reason: { ...refusal, container: container.name } }
+      : [],
+  )
+  // Each replica has the same refusals. A member must not get more rows than it has told routes.
+  const byRoute = new Map(ofPool.map(row => [row.reason.route, row]))
+  const refused = [...byRoute.values()].slice(0, Math.max(1, site.routes.length))
+  const isSite = site.routes.length > 0
+  const routes = site.routes.filter(route => !refused.some(other => other.reason.route === route))
+  if (refused.length > 0 && routes.length === 0) return refused
+  const refusal = refusedServers.find(
+    other => 'address' in other && 'pool' in other && other.address === address && other.pool === pool,
+  )
+  const isOpen = isSite
+    ? admission.admitted.some(claim => claim.pool === pool && claim.member === container.host)
+    : admission.settings.labels.pools.includes(pool)
+  const hasServer = isOpen && address !== undefined && decided.hasServer(pool, address)
+  const ownReason = isAlive ? site.reason : undefined // the last news of a silent host may be old
+  const reason =
+    ownReason ??
+    (refusal && { ...refusal, container: container.name }) ??
+    (hasServer ? undefined : notTaken)
+  return [...refused, { container, routes, pool: isOpen ? pool : undefined, address, reason }]
+}

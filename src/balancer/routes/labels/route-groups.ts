@@ -1,0 +1,30 @@
+import { groupBy } from '../../../base/tools/index.ts'
+import { groupKey, RouteGroup, ROUTES_MAX } from '../route-group.ts'
+import type { Reading } from './reading.ts'
+
+/** Returns the routes that the containers of one host ask for. @param containers the oldest first */
+export function routeGroupsOf(containers: readonly { name: string; reading: Reading }[]): RouteGroup[] {
+  const groups = new Map<string, RouteGroup>()
+  let routesLeft = ROUTES_MAX
+  for (const { name, reading } of containers)
+    for (const [pool, ofPool] of groupBy(reading.routes, route => route.pool)) {
+      const routes = ofPool.map(({ host, path, except }) => ({
+        host,
+        ...(path && { path }),
+        ...(except && { except }),
+      }))
+      const { settings = {}, weight = 1 } = reading.servers.find(server => server.pool === pool) ?? {}
+      const group: RouteGroup = {
+        container: name.slice(0, 64),
+        ...(pool && { pool }),
+        routes,
+        settings: { ...settings },
+      }
+      if (weight !== 1) (groups.get(groupKey(group)) ?? group).hasWeights = true
+      if (groups.has(groupKey(group)) || routes.length > routesLeft) continue
+      if (!RouteGroup.safeParse(group).success) continue // balancers would refuse all routes of this host
+      groups.set(groupKey(group), group)
+      routesLeft -= routes.length
+    }
+  return [...groups.values()]
+}

@@ -1,0 +1,120 @@
+/** Chooses between the routers of one host as Traefik does (docs/decisions/0045). Pure. */
+import { groupBy } from '../../../base/tools/index.ts'
+import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
+import { printable } from './read-container.ts'
+import type { LabeledRoute, LabelProblem, RankedRoute, Reading } from './reading.ts'
+
+/** Other routers can split a route into at most this many parts. Further parts get no requests. */
+const PARTS_MAX = 20
+
+interface Rival extends RankedRoute {
+  readonly container: string
+}
+
+interface Container {
+  readonly name: string
+  readonly reading: Reading
+  /** Defined while the container does not run. */
+  readonly standstill?: object | undefined
+}
+
+/**
+ * Removes from each route the requests that also fit a router with a higher priority, and names that router. A balancer
+ * chooses the most exact host name, then the longest path. With the routes that remain, it makes Traefik's choice.
+ */
+export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
+  const all = containers.flatMap(({ name, reading, standstill }) =>
+    // A stopped container loses its priority. A refused router keeps it, so that its paths stay closed.
+    (reading.ranked ?? [])
+      .filter(({ pool }) => standstill === undefined || pool === undefined)
+      .map((route): Rival => ({ ...route, container: name })),
+  )
+  const byHost = groupBy(all, ({ host }) => (host.startsWith('*') ? '*' : host))
+  const rivalsFor = (name: string) =>
+    [...new Set([name, '*'])]
+      .flatMap(key => byHost.get(key) ?? [])
+      .filter(({ host }) => coversHost(host, name))
+      .sort((a, b) => b.priority - a.priority)
+  return containers.map(container => ({
+    ...container,
+    reading: remainder(container, rivalsFor),
+  }))
+}
+
+function remainder({ reading, standstill }: Container, rivalsFor: (host: string) => Rival[]): Reading {
+  const problems: LabelProblem[] = []
+  const routes = reading.routes.flatMap(route => {
+    const own = rankOf(route, reading)
+    if (own === undefined) return route
+    const isSuccessor = (rival: Rival) =>
+      rival.pool !== undefined && rival.pool !== own.pool && ruleKey(rival) === ruleKey(route)
+    const successor = standstill && rivalsFor(route.host).find(isSuccessor)
+    if (successor !== undefined) {
+      const problem = `the container does not run, so container ${successor.container} gets its requests`
+      problems.push({
+        label: printable(`traefik.http.routers.${own.router}.rule`),
+        problem: printable(problem),
+      })
+      return []
+    }
+    const rivals = rivalsFor(route.host).filter(rival => outranks(rival, own))
+    const parts = [route]
+    const kept: LabeledRoute[] = []
+    // The list grows meanwhile, because a part can hide a further rival.
+    for (const part of parts) {
+      const rival = rivals.find(candidate => hides(part, candidate))
+      if (rival === undefined) kept.push(part)
+      else problems.push(problemOf(own, rival))
+      if (rival !== undefined && parts.length < PARTS_MAX) parts.push(...without(part, rival))
+    }
+    return kept
+  })
+  if (problems.length === 0) return reading
+  const servers = reading.servers.filter(({ pool }) => routes.some(route => route.pool === pool))
+  return { ...reading, servers, routes, problems: [...reading.problems, ...problems] }
+}
+
+/** Finds the router of a route that has a pool. Of two routers, that for HTTPS counts. */
+function rankOf(route: LabeledRoute, { ranked = [] }: Reading): RankedRoute | undefined {
+  if (route.pool === undefined) return undefined
+  const same = ranked.filter(other => other.pool === route.pool && ruleKey(other) === ruleKey(route))
+  return same.find(({ isForHttps }) => isForHttps) ?? same[0]
+}
+
+function outranks(rival: RankedRoute, own: RankedRoute): boolean {
+  const sharesEntryPoint =
+    rival.entryPoints.length === 0 ||
+    own.entryPoints.length === 0 ||
+    rival.entryPoints.some(name => own.entryPoints.includes(name))
+  const competes = sharesEntryPoint && (rival.isForHttps || !own.isForHttps)
+  return competes && rival.priority > own.priority && rival.pool !== own.pool
+}
+
+/** True if a balancer could give `route` some requests that also fit `rival`. */
+function hides(route: LabeledRoute, rival: LabeledRoute): boolean {
+  const [path, other] = [route.path ?? '', rival.path ?? '']
+  if (coversPath(other, path)) return !leavesOut(rival, path)
+  return route.host !== rival.host && coversPath(path, other) && !leavesOut(route, other)
+}
+
+/** Returns the parts of `route` that do not fit `rival`. */
+function without(route: LabeledRoute, rival: LabeledRoute): LabeledRoute[] {
+  const [path, other] = [route.path ?? '', rival.path ?? '']
+  const except = [...(route.except ?? []), other]
+  const outside =
+    coversPath(other, path) || except.length > EXCEPTIONS_MAX ? [] : [{ ...route, except }]
+  const inside = (rival.except ?? []).filter(left => coversPath(path, left) && !leavesOut(route, left))
+  return [...outside, ...inside.map(left => ({ ...route, path: left }))]
+}
+
+function leavesOut({ except = [] }: LabeledRoute, path: string): boolean {
+  return except.some(left => coversPath(left, path))
+}
+
+function problemOf(own: RankedRoute, rival: Rival): LabelProblem {
+  const problem =
+    `router ${rival.router} of container ${rival.container} comes first for ${routeKey(rival)}, as in Traefik: ` +
+    `its priority is ${rival.priority}, and this router has ${own.priority}. To change that, write a higher one`
+  const label = `traefik.http.routers.${own.router}.priority`
+  return { label: printable(label), problem: printable(problem), isRefusal: true }
+}

@@ -1,0 +1,45 @@
+import { groupBy } from '../../base/tools/index.ts'
+import { claimKey } from './admission.ts'
+import type { RouteClaim } from './route-group.ts'
+
+/** Enough to find one bad claim among 500. With more bad ones, good claims of the same member go, too. */
+const CHECKS_PER_MEMBER_MAX = 20
+
+/**
+ * Finds the claims because of which HAProxy refuses a file, by halving those of each member.
+ * @param refusalWith lets HAProxy check a file with only these claims. Returns its words if it refuses
+ * @returns HAProxy's words by `claimKey`. Empty if HAProxy also refuses the file without any claim
+ */
+export async function findRefusedRoutes(
+  claims: readonly RouteClaim[],
+  refusalWith: (claims: readonly RouteClaim[]) => Promise<string | undefined>,
+): Promise<Map<string, string>> {
+  const refused = new Map<string, string>()
+  if (claims.length === 0 || (await refusalWith([])) !== undefined) return refused
+  const good: RouteClaim[] = []
+  for (const ofMember of groupBy(claims, ({ member }) => member).values()) {
+    const groups = [ofMember]
+    for (
+      let checks = 1, group = groups.shift();
+      group !== undefined;
+      checks++, group = groups.shift()
+    ) {
+      const refusal = await refusalWith([...good, ...group])
+      const half = Math.floor(group.length / 2)
+      if (refusal === undefined) good.push(...group)
+      else if (half > 0 && checks < CHECKS_PER_MEMBER_MAX)
+        groups.push(group.slice(0, half), group.slice(half))
+      else
+        for (const claim of group)
+          refused.set(claimKey(claim), `HAProxy refuses it: ${firstAlert(refusal)}`)
+    }
+  }
+  return refused
+}
+
+/** Leaves out the level, the process and the line's number, because the file is not kept. */
+function firstAlert(refusal: string): string {
+  const lines = refusal.split('\n')
+  const alert = lines.find(line => line.includes('[ALERT]')) ?? lines[0] ?? ''
+  return alert.replace(/^.*\] ?: /, '').slice(0, 200)
+}

@@ -1,0 +1,118 @@
+import * as z from 'zod'
+import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
+import type { RouteSource } from './label-routes.ts'
+import { groupKey, RouteClaim, RouteGroup, RouteGroups, ROUTES_MAX, word } from './route-group.ts'
+
+export const SavedRoutes = z.object({
+  claims: z.array(RouteClaim).readonly(),
+  formerHosts: z.array(word).readonly(),
+  usedPools: z.array(word).readonly(),
+})
+type RoutesFile = Pick<StateFile<z.output<typeof SavedRoutes>>, 'read' | 'write'>
+
+function textOf(groups: readonly RouteGroup[]): string {
+  const texts = groups.map(group =>
+    JSON.stringify([group.container, groupKey(group), group.settings, group.hasWeights]),
+  )
+  return texts.sort().join()
+}
+
+/** The routes that labels on all members ask for, in the order in which this balancer has learned them. */
+export class RouteClaims implements RouteSource {
+  readonly #file: RoutesFile
+  readonly #log: Log
+  readonly #changes: Listeners
+  readonly #poolChanges: Listeners
+  #claims: readonly RouteClaim[] = []
+  #formerHosts: readonly string[] = []
+  #usedPools: readonly string[] = []
+
+  constructor(file: RoutesFile, log: Log) {
+    this.#file = file
+    this.#log = log
+    this.#changes = new Listeners('routes', log)
+    this.#poolChanges = new Listeners('pools', log)
+  }
+
+  /** Reads the routes of the previous agent. They stay until their members tell others. Never throws. */
+  async load(): Promise<void> {
+    try {
+      const saved = await this.#file.read()
+      this.#claims = saved?.claims ?? []
+      this.#formerHosts = saved?.formerHosts ?? []
+      this.#usedPools = saved?.usedPools ?? []
+    } catch (failure) {
+      this.#log.warn(
+        { reason: messageOf(failure) },
+        'cannot read the routes of containers; looking for them again',
+      )
+    }
+  }
+
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** The first claim comes first. */
+  get claims(): readonly RouteClaim[] {
+    return this.#claims
+  }
+
+  /** The last 500 host names that labels have had on this balancer, also if their containers are gone. */
+  get formerHosts(): readonly string[] {
+    return this.#formerHosts
+  }
+
+  get usedPools(): readonly string[] {
+    return this.#usedPools
+  }
+
+  of(member: string): RouteClaim[] {
+    return this.#claims.filter(claim => claim.member === member)
+  }
+
+  /** Replaces the routes of a member. Logs invalid ones, and changes nothing then. */
+  set(member: string, given: unknown = []): void {
+    const groups = RouteGroups.safeParse(given).data
+    if (groups === undefined)
+      return this.#log.warn({ member }, 'a member has sent invalid routes; its earlier ones stay')
+    if (textOf(groups) === textOf(this.of(member))) return
+    // A group keeps its place as long as one of its replicas exists.
+    const places = [...new Set(this.#claims.map(groupKey))]
+    const others = this.#claims.filter(claim => claim.member !== member)
+    const byKey = groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)
+    this.#claims = [...new Set([...places, ...byKey.keys()])].flatMap(key => byKey.get(key) ?? [])
+    this.#save()
+    this.#changes.notify()
+  }
+
+  /** @param hosts the names that labels have now */
+  remember(hosts: readonly string[]): void {
+    if (hosts.every(host => this.#formerHosts.includes(host))) return
+    const gone = this.#formerHosts.filter(host => !hosts.includes(host))
+    this.#formerHosts = [...gone, ...hosts].slice(-ROUTES_MAX)
+    this.#save()
+  }
+
+  rememberPools(pools: readonly string[]): void {
+    if (pools.every(pool => this.#usedPools.includes(pool))) return
+    this.#usedPools = [...new Set([...this.#usedPools, ...pools])]
+    this.#save()
+    this.#poolChanges.notify()
+  }
+
+  /** Reports that `usedPools` has changed. */
+  onUsedPools(listener: () => void): () => void {
+    return this.#poolChanges.add(listener)
+  }
+
+  #save(): void {
+    const saved = { claims: this.#claims, formerHosts: this.#formerHosts, usedPools: this.#usedPools }
+    this.#file.write(saved).catch((failure: unknown) => {
+      this.#log.warn(
+        { reason: messageOf(failure) },
+        'cannot save the routes of containers, but they are in force',
+      )
+    })
+  }
+}

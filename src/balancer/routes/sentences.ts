@@ -1,0 +1,192 @@
+/** Says why a container with labels gets no requests, and why a balancer refuses a route or a server. */
+import {
+  type AlertTypes,
+  ifKnown,
+  is,
+  OF_POOL,
+  quoteLine,
+  say,
+  sentenceMaker,
+  type Sentences,
+} from '../../base/tools/index.ts'
+
+/** Why a container with labels gets no requests. Its host finds all but the last two. */
+export type ContainerReason =
+  | {
+      readonly code: 'container-off' | 'container-created' | 'container-paused' | 'container-no-address'
+    }
+  | { readonly code: 'container-stopped'; readonly exitStatus?: number | undefined }
+  | { readonly code: 'container-starting'; readonly port: number }
+  /** `output` is the last line of its health check. */
+  | {
+      readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
+      readonly output?: string | undefined
+      /** True if the container's port has answered Muster's own probe. */
+      readonly isAnswering?: boolean | undefined
+    }
+  | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
+  /** Its labels name `port`, which is the host's side of `innerPort`. */
+  | { readonly code: 'container-port-outer'; readonly port: number; readonly innerPort: number }
+  /** Only the balancer of its own host reaches it. `ip`: the port is published, but only on this address. */
+  | { readonly code: 'container-unpublished'; readonly port: number; readonly ip?: string | undefined }
+  | { readonly code: 'container-refused'; readonly problems: string }
+  /** It is a service of Swarm, which has the labels itself. */
+  | { readonly code: 'container-of-swarm' }
+  | { readonly code: 'container-host-silent' | 'container-not-taken' }
+
+/** A balancer does not take a route or a server that labels or tags of a member ask for. */
+export type AdmissionRefusal = { readonly member: string } & (
+  | ({ readonly container: string; readonly route: string; readonly pool?: string | undefined } & (
+      | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
+      | { readonly code: 'route-taken'; readonly first: string; readonly firstMember: string }
+      | { readonly code: 'route-refused'; readonly problem: string }
+    ))
+  | {
+      readonly code: 'pool-closed' | 'pool-without-ring' | 'member-is-listed' | 'server-is-frontend'
+      readonly server: string
+      readonly address: string
+      readonly pool: string
+      readonly container?: string
+    }
+  | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
+)
+
+/** A fault of labels, or of the way to them. */
+export type RouteAlert =
+  | AdmissionRefusal
+  /** Labels of a container that have no effect, or not the wanted one. */
+  | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
+  /** Containers ask for host names, and other balancers cannot ask this agent for them. */
+  | { readonly code: 'routes-without-key' }
+  /** A host has containers with labels, but this balancer's settings give labels no effect. */
+  | { readonly code: 'labels-unused'; readonly host: string }
+  /** A host does not tell this balancer which containers it has. */
+  | { readonly code: 'containers-untold'; readonly host: string; readonly problem: string }
+  /** The engine does not tell which containers run. */
+  | { readonly code: 'containers-unseen'; readonly problem: string }
+  /** Containers in a pool with `balance: leastconn` have different weights. */
+  | { readonly code: 'weights-need-load'; readonly pool: string }
+
+/** Each sentence follows the container's name. */
+export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
+  'container-off': 'its label traefik.enable switches it off',
+  'container-created': 'it has not been started',
+  'container-paused': 'it is paused until docker unpause',
+  'container-stopped': ({ exitStatus }) => say`it has ended${ifKnown` with status ${exitStatus}`}`,
+  'container-no-address': 'it has no address. Connect it to a network',
+  'container-starting': ({ port }) => say`it is starting, and port ${port} does not answer yet`,
+  'container-unchecked': ({ output }) =>
+    say`it is starting, and its health check has not passed yet${quoted(output)}`,
+  'container-unhealthy': ({ output }) => say`its health check fails${quoted(output)}`,
+  'container-check-broken': ({ output, isAnswering }) =>
+    say`${isAnswering === true ? 'the application has answered, but ' : ''}its health check cannot run${quoted(output)}. Correct the check, or remove it`,
+  'container-port-silent': ({ port, problem }) =>
+    say`port ${port} does not answer: ${problem}. The labels must name the port on which the application listens, and it must listen on 0.0.0.0`,
+  'container-port-outer': ({ port, innerPort }) =>
+    say`${port} is the published port, but labels name the port in the container. Write ${innerPort}`,
+  'container-unpublished': ({ port, ip }) =>
+    say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so balancers of other hosts cannot reach it. Publish it with -p ${port}`,
+  'container-refused': ({ problems }) => say`${problems}`,
+  'container-of-swarm':
+    'the labels are on the service of Swarm. Use container labels, or take its tasks into a pool with `from: { swarm: … }`',
+  'container-host-silent': 'the agent of its host does not answer',
+  'container-not-taken': 'it is ready, but this balancer has not taken it in yet',
+}
+
+const REFUSAL = {
+  topic: 'container',
+  level: 'error',
+  subject: (refusal: AdmissionRefusal) => ('route' in refusal ? refusal.route : refusal.server),
+  title: is('refused by the balancer'),
+} as const
+
+export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
+  'container-labels': {
+    topic: 'container',
+    level: 'notice',
+    subject: ({ container }) => container,
+    sentence: ({ container, problems }) => say`container ${container}: ${problems}`,
+  },
+  'host-not-listed': {
+    ...REFUSAL,
+    sentence: ({ container, member, route, host }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because labels may not take this name. To allow it, add ${quoteLine(host)} to balancer.labels.hosts in muster.yaml of the balancer`,
+  },
+  'host-closed': {
+    ...REFUSAL,
+    sentence: ({ container, member, route, host }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because the balancer's muster.yaml uses this name itself. To give it to labels, add ${quoteLine(host)} to balancer.labels.hosts there`,
+  },
+  'route-taken': {
+    ...REFUSAL,
+    sentence: ({ container, member, route, first, firstMember }) =>
+      say`container ${container} on ${member} gets no requests for ${route}, because container ${first} on ${firstMember} has claimed the name first. Remove one of the two. Replicas need the same rules, and another path of the name needs the same host`,
+  },
+  'route-refused': {
+    ...REFUSAL,
+    sentence: ({ container, member, route, problem }) =>
+      say`container ${container} on ${member} gets no requests for ${route}: ${problem}. All other sites work`,
+  },
+  'pool-closed': {
+    ...REFUSAL,
+    sentence: ({ container, address, member, pool }) =>
+      say`${ifKnown`container ${container}` || say`the container at ${address}`} on ${member} gets no requests, because pool ${pool} is closed to labels. To open it, add ${quoteLine(pool)} to balancer.labels.pools in muster.yaml of the balancer`,
+  },
+  'pool-without-ring': {
+    ...REFUSAL,
+    sentence: ({ server, pool }) =>
+      say`${server} is not taken into pool ${pool}, because the pool is closed to members. If it was in traffic, it stays until a listed server takes over. To open the pool, add ring: true to balancer.pools.${pool}.from in muster.yaml of the balancer`,
+  },
+  'member-is-listed': {
+    ...REFUSAL,
+    sentence: ({ server, pool, address }) =>
+      say`pool ${pool} has ${address} from a list, and is closed to members. So ${server} cannot drain before a restart, and its open requests may be cut. Add ring: true to balancer.pools.${pool}.from`,
+  },
+  'server-is-frontend': {
+    ...REFUSAL,
+    sentence: ({ server, pool, address }) =>
+      say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address. Give the application another port`,
+  },
+  'member-unconfirmed': {
+    ...REFUSAL,
+    sentence: ({ member, address }) =>
+      say`${member} gets no requests yet, because it has not answered a ping of this balancer. Open ${address} for TCP from the balancers. If no agent runs there, somebody has replayed its packets`,
+  },
+  'routes-without-key': {
+    topic: 'container',
+    level: 'notice',
+    sentence: `host names in labels of containers count only for the balancer of their own host, because agents ask each other only with a ring key; make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host`,
+  },
+  'containers-untold': {
+    topic: 'container',
+    level: 'notice',
+    subject: ({ host }) => host,
+    sentence: ({ host, problem }) =>
+      say`this balancer cannot ask ${host} for its containers with labels, and uses those that it knows: ${problem}`,
+  },
+  'labels-unused': {
+    topic: 'container',
+    level: 'notice',
+    subject: ({ host }) => host,
+    sentence: ({ host }) =>
+      say`${host} has containers with labels, and this balancer sends them no requests. To allow that, list their host names in balancer.labels.hosts, or their pools in balancer.labels.pools`,
+  },
+  'containers-unseen': {
+    topic: 'container',
+    level: 'error',
+    sentence: ({ problem }) =>
+      say`this agent cannot see which containers run now, and uses those that it knows: ${problem}`,
+  },
+  'weights-need-load': {
+    ...OF_POOL,
+    level: 'notice',
+    sentence: ({ pool }) =>
+      say`containers in pool ${pool} have different weights, but these count only while requests overlap. Write balancer.pools.${pool}.balance: roundrobin`,
+  },
+}
+
+export const routeSentence = sentenceMaker<RouteAlert>({ code: { ...ROUTE_ALERTS } })
+
+function quoted(output: string | undefined): string {
+  return output ? ifKnown`: ${quoteLine(output)}` : ''
+}

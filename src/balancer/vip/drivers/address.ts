@@ -1,0 +1,293 @@
+/** One shared address on this host. This class observes the kernel, and carries out what the election wants. */
+import { type Address, type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
+import type { Keepalived } from './keepalived.ts'
+import * as network from './network.ts'
+import type { Election } from '../election.ts'
+import type { Instance } from '../files.ts'
+import { type HostAddress, isIpv6, type Place } from '../place.ts'
+import type { AddressProblem, Obstacle } from '../status.ts'
+import type { AddressFacts, Wanted } from '../view.ts'
+import { Watchdog } from '../watchdog.ts'
+
+export interface AddressDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly keepalived: Keepalived
+  /** Asks for another pass. */
+  readonly wake: () => void
+  /** Tells whether HAProxy is bound to this address and port. */
+  readonly isFrontend: (address: Address) => boolean
+  /** Makes HAProxy end each connection after its next answer. Resolves false if it should be tried again. */
+  readonly endKeepAlive: () => Promise<boolean>
+  /** Maps HAProxy's clients, as `ip:port`, to the age of their request in ms. */
+  readonly requestAges: () => Promise<ReadonlyMap<string, number>>
+}
+
+const COUNT_EVERY_MS = 400
+const PROBE_EVERY_MS = 1_000
+const CHECK_EVERY_MS = 5_000
+const TABLE_CHECK_EVERY_MS = 1_000
+/** With more connections, HAProxy would need too long to list them. */
+const AGES_CONNECTIONS_MAX = 2_000
+const TIME_WAIT_MS = 60_000
+
+type Job =
+  | 'probe'
+  | 'count'
+  | 'ages'
+  | 'check'
+  | 'loopback'
+  | 'remove'
+  | 'table'
+  | 'keep-alive'
+  | 'forget'
+
+export class SharedAddress {
+  readonly ip: string
+  readonly election: Election
+  readonly watchdog = new Watchdog()
+  /** The last place that was found. It stays while its interface is down, because keepalived waits for that. */
+  place: Place | undefined
+  routerId: number
+  isPlaced = false
+  readonly #deps: AddressDeps
+  readonly #running = new Map<Job, Promise<void>>()
+  readonly #dueAtMs = new Map<Job, number>()
+  #wanted: Wanted | undefined
+  /** The interface that has the address, besides `lo`. */
+  #foundOn: string | undefined
+  #hasHook = false
+  #hasSource = false
+  #wasActive: boolean
+  #isOnLoopback = false
+  /** The answer to the last ARP probe. */
+  #owner: { readonly mac: string | undefined } | undefined
+  #counted: { readonly clients: readonly string[]; readonly atMs: number } | undefined
+  #oldestSinceMs: number | undefined
+  /** The nft table that is loaded. It is `unknown` at first, because an earlier agent may have left one. */
+  #table:
+    | { readonly to: string; readonly via: string; readonly works: boolean }
+    | 'unknown'
+    | undefined = 'unknown'
+  #obstacle: Obstacle | undefined
+  #staleSocketsUntilMs = 0
+  #mustEndKeepAlive = false
+
+  constructor(election: Election, routerId: number, deps: AddressDeps) {
+    this.ip = election.ip
+    this.routerId = routerId
+    this.election = election
+    this.#wasActive = election.isActive
+    this.#deps = deps
+  }
+
+  get #hasAddress(): boolean {
+    return this.#foundOn !== undefined
+  }
+
+  /** @param all the addresses of this host */
+  observe(all: readonly HostAddress[], hasHook: boolean, nowMs: number): AddressFacts {
+    const own = all.filter(({ ip }) => ip === this.ip)
+    this.#foundOn = own.find(address => address.interface !== 'lo')?.interface
+    this.#isOnLoopback = own.some(address => address.interface === 'lo')
+    const hadSource = this.#hasSource
+    this.#hasSource = all.some(({ ip }) => ip === this.place?.source)
+    if (this.#hasSource && !hadSource) this.#dueAtMs.delete('check')
+    this.#hasHook = hasHook
+    return {
+      vrrp: this.#deps.keepalived.instanceOf(this.ip),
+      hasAddress: this.#hasAddress,
+      source: this.place?.source,
+      hasSource: this.#hasSource,
+      isUnanswered: this.#owner !== undefined && this.#owner.mac === undefined,
+      forwarding: this.#table === 'unknown' ? undefined : this.#table,
+      counted: this.#counted && { open: this.#counted.clients.length, atMs: this.#counted.atMs },
+      oldestSinceMs: this.#oldestSinceMs,
+      obstacle: this.#obstacle ?? (nowMs < this.#staleSocketsUntilMs ? 'no-socket-destroy' : undefined),
+    }
+  }
+
+  /**
+   * Carries out a decision. Slow work goes on in the background, and asks for the next pass.
+   * @param canWork false if programs or rights are missing
+   */
+  apply(wanted: Wanted, facts: AddressFacts, canWork: boolean, nowMs: number): void {
+    const { ip, place, election } = this
+    const { isVerified, isDraining } = election.memory
+    this.#wanted = wanted
+    if (this.#wasActive !== election.isActive) this.#noteChangeOfRole()
+    const isWatched = canWork && isVerified && this.isPlaced
+    const mustRemove = this.watchdog.look(facts, wanted, isWatched, nowMs)
+    if (!canWork || place === undefined) return
+    this.#start('check', CHECK_EVERY_MS, () => this.#check(place))
+    if (!isVerified) return this.#probe(place)
+    this.#keepOnLoopback()
+    if (mustRemove)
+      this.#start('remove', 0, () => network.removeAddress(ip, this.#foundOn ?? place.interface))
+    this.#keepTable(wanted, place)
+    if (wanted.needsCount && this.#obstacle !== 'no-ss')
+      this.#start('count', COUNT_EVERY_MS, () => this.#count())
+    const clients = this.#counted?.clients ?? []
+    if (isDraining && clients.length > 0) this.#helpDrain(clients)
+  }
+
+  /** Returns undefined if keepalived cannot have this address. */
+  instance(): Instance | undefined {
+    const { ip, place, routerId } = this
+    if (place === undefined || this.#wanted === undefined) return undefined
+    const peers = this.#wanted.peers.filter(peer => peer !== place.source)
+    return { ip, ...place, routerId, peers, isOnLink: !this.#hasHook, isArmed: this.#wanted.isArmed }
+  }
+
+  problems(nowMs: number): AddressProblem[] {
+    if (this.watchdog.hasRemovedForeign(nowMs)) return [{ code: 'vip-removed', ip: this.ip }]
+    const mac = this.#hasAddress ? undefined : this.#owner?.mac
+    const isTaken = !this.election.memory.isVerified && (this.#hasAddress || mac !== undefined)
+    return isTaken ? [{ code: 'vip-taken', ip: this.ip, mac }] : []
+  }
+
+  /** Resets the connections that are left from a move. After a stop nobody forwards their packets, and HAProxy would wait for them. */
+  async resetOldConnections(): Promise<void> {
+    const { isActive, memory } = this.election
+    const hasSome = memory.isDraining || (this.#counted?.clients.length ?? 0) > 0
+    if (hasSome && !isActive) await network.resetConnections(this.ip)
+  }
+
+  /** Resolves when no work is left in the background. */
+  async whenIdle(): Promise<void> {
+    await Promise.all(this.#running.values())
+  }
+
+  /** Takes all of this address from the host. Call it when keepalived no longer has it. */
+  async release(): Promise<void> {
+    await this.whenIdle()
+    if (this.election.memory.isVerified) await network.releaseAddress(this.ip)
+  }
+
+  #noteChangeOfRole(): void {
+    this.#wasActive = this.election.isActive
+    this.#counted = undefined
+    this.#oldestSinceMs = undefined
+    this.#mustEndKeepAlive = !this.election.isActive
+    // After a crash, old sockets would make clients hang instead of getting a reset.
+    if (this.election.isActive && this.#obstacle !== 'no-ss')
+      this.#start('forget', 0, async () => void (await network.forgetEndedConnections(this.ip)))
+  }
+
+  /** Asks by ARP whether another machine has the address. */
+  #probe(place: Place): void {
+    if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
+    else
+      this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
+        this.#owner = { mac: await network.findOwner(this.ip, place, this.#deps.clock) }
+      })
+  }
+
+  #keepOnLoopback(): void {
+    const { ip } = this
+    // With other ARP settings, each balancer would answer for an address on `lo`.
+    const isSafe = isIpv6(ip) || network.ensureArpSettings()
+    if (isSafe !== this.#isOnLoopback)
+      this.#start('loopback', 0, () =>
+        isSafe ? network.addToLoopback(ip) : network.removeAddress(ip, 'lo'),
+      )
+  }
+
+  #keepTable({ forwardTo }: Wanted, place: Place): void {
+    const { ip } = this
+    const table = this.#table
+    const via = forwardTo?.source
+    if (forwardTo === undefined || via === undefined) {
+      if (table === undefined || this.#running.has('table')) return
+      this.#dueAtMs.delete('table')
+      return this.#start('table', 0, async () => {
+        if (network.hasProgram('nft')) await network.setTable(ip, undefined).catch(() => undefined)
+        this.#table = undefined
+      })
+    }
+    const isSame = typeof table === 'object' && table.to === forwardTo.node && table.via === via
+    if (!isSame) this.#dueAtMs.delete('table')
+    this.#start('table', TABLE_CHECK_EVERY_MS, async () => {
+      // A firewall's `flush ruleset` deletes the table.
+      if (isSame && table.works && (await network.hasTable(ip))) return
+      const works = await this.#loadTable({ interface: place.interface, source: via })
+      this.#table = { to: forwardTo.node, via, works }
+    })
+  }
+
+  async #loadTable(via: Place): Promise<boolean> {
+    const { clock, log } = this.#deps
+    // A cloud drops packets with a visitor's address. Clients would hang, instead of getting a reset.
+    if (this.#hasHook || this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
+    try {
+      await network.setTable(this.ip, via)
+      const isClean = await network.forgetEndedConnections(this.ip)
+      this.#staleSocketsUntilMs = isClean ? 0 : clock.nowMs() + TIME_WAIT_MS
+      return isClean
+    } catch (failure) {
+      const fields = { address: this.ip, reason: messageOf(failure) }
+      log.warn(fields, 'cannot forward packets, so the connections of the former active balancer break')
+      return false
+    }
+  }
+
+  async #check(place: Place): Promise<void> {
+    const { ip } = this
+    const { isFrontend, keepalived } = this.#deps
+    const index = await network.indexOf(place.interface)
+    if (index === undefined) return
+    keepalived.followInterface(place.interface, index)
+    const isKnownToLoad = this.#dueAtMs.has('check') && this.#obstacle === undefined
+    if (!isIpv6(ip) && !network.ensureArpSettings()) this.#obstacle = 'arp-settings'
+    else if (!network.hasProgram('ss')) this.#obstacle = 'no-ss'
+    else if (!network.hasProgram('nft')) this.#obstacle = 'no-nft'
+    else if (!isKnownToLoad && !(await network.canLoadTable(ip, place))) this.#obstacle = 'nft-refused'
+    else
+      this.#obstacle = (await network.boundPorts(ip)).some(port => isFrontend({ ip, port }))
+        ? 'bound'
+        : undefined
+  }
+
+  async #count(): Promise<void> {
+    const atMs = this.#deps.clock.nowMs()
+    this.#counted = { clients: await network.listClients(this.ip), atMs }
+  }
+
+  #helpDrain(clients: readonly string[]): void {
+    const { clock, endKeepAlive, requestAges } = this.#deps
+    if (this.#mustEndKeepAlive)
+      this.#start('keep-alive', CHECK_EVERY_MS, async () => {
+        this.#mustEndKeepAlive = !(await endKeepAlive())
+        if (!this.#mustEndKeepAlive) this.#dueAtMs.delete('ages')
+      })
+    else this.#dueAtMs.delete('keep-alive')
+    this.#start('ages', 2_000, async () => {
+      const all = clients.length > AGES_CONNECTIONS_MAX ? [] : await requestAges()
+      const open = new Set(clients)
+      const ages = [...all].filter(([client]) => open.has(network.plainClient(client)))
+      const oldestMs = Math.max(...ages.map(([, ageMs]) => ageMs))
+      this.#oldestSinceMs = ages.length === 0 ? undefined : clock.nowMs() - oldestMs
+    })
+  }
+
+  /** Starts a job, unless it runs, or has ended less than `pauseMs` ago. After a failure the pause is longer. */
+  #start(job: Job, pauseMs: number, work: () => Promise<void>): void {
+    const { clock, log, wake } = this.#deps
+    if (this.#running.has(job) || clock.nowMs() < (this.#dueAtMs.get(job) ?? -Infinity)) return
+    const failed = (failure: unknown) => {
+      log.warn(
+        { address: this.ip, job, reason: messageOf(failure) },
+        'a command failed; Muster tries again',
+      )
+      return Math.max(CHECK_EVERY_MS, pauseMs)
+    }
+    const running = work()
+      .then(() => pauseMs, failed)
+      .then(nextInMs => {
+        this.#dueAtMs.set(job, clock.nowMs() + nextInMs)
+        this.#running.delete(job)
+        wake()
+      })
+    this.#running.set(job, running)
+  }
+}

@@ -1,0 +1,189 @@
+/** Reads and changes this host's network, with `ip`, `ss` and `nft`. */
+import { execFile } from 'node:child_process'
+import { createSocket } from 'node:dgram'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { networkInterfaces } from 'node:os'
+import { type Clock, sleep, systemProgram } from '../../../base/tools/index.ts'
+import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
+import { type HostAddress, isIpv6, type Place } from '../place.ts'
+
+const COMMAND_MS_MAX = 10_000
+/** About 600,000 lines of `ss`. */
+const OUTPUT_BYTES_MAX = 64 * 2 ** 20
+const NET_ADMIN = 1n << 12n
+const NET_RAW = 1n << 13n
+/** With these values, the kernel neither answers nor asks by ARP in the name of an address on `lo`. */
+const ARP_SETTINGS = { arp_ignore: ['1', '2'], arp_announce: ['2'] } as const
+/** The kernel repeats an unanswered question after a second. */
+const NEIGHBOUR_WAITS_MS = [100, 400, 700]
+const DISCARD_PORT = 9
+
+/** Runs a program of the system. @returns its output @throws an error with the program's words */
+export function run(program: string, ...args: string[]): Promise<string> {
+  const options = { timeout: COMMAND_MS_MAX, maxBuffer: OUTPUT_BYTES_MAX, env: { LC_ALL: 'C' } }
+  return new Promise((resolve, reject) => {
+    execFile(systemProgram(program), args, options, (cause, stdout, stderr) => {
+      if (cause === null) return resolve(stdout)
+      const silence = cause.killed ? `it did not end within ${COMMAND_MS_MAX / 1000} s` : cause.message
+      const words = stderr.trim().split('\n').slice(0, 3).join('; ') || silence
+      reject(new Error(`${program}: ${words.slice(0, 300)}`, { cause }))
+    })
+  })
+}
+
+export function hasProgram(program: string): boolean {
+  return existsSync(systemProgram(program))
+}
+
+export function hasNetworkRights(): boolean {
+  const bits = /^CapEff:\s*(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0'
+  return (BigInt(`0x${bits}`) & (NET_ADMIN | NET_RAW)) === (NET_ADMIN | NET_RAW)
+}
+
+/** Lists the addresses of the interfaces that are up and have a cable. @throws if no file descriptor is free */
+export function hostAddresses(): HostAddress[] {
+  return Object.entries(networkInterfaces()).flatMap(([label, addresses = []]) =>
+    addresses.map(({ address, cidr }) => ({
+      interface: label.replace(/:.*/, ''), // `eth0:1` is a label of `eth0`
+      ip: address,
+      prefixLength: Number(cidr?.split('/')[1] ?? (isIpv6(address) ? 128 : 32)),
+    })),
+  )
+}
+
+/** Returns a number that changes when an interface is deleted and made again. Undefined if there is none. */
+export async function indexOf(name: string): Promise<number | undefined> {
+  const line = await run('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
+  return Number.parseInt(line, 10) || undefined
+}
+
+/** Makes it safe to have an IPv4 address on `lo`. @returns false if that is not allowed, as in most containers */
+export function ensureArpSettings(): boolean {
+  try {
+    for (const [name, values] of Object.entries(ARP_SETTINGS)) {
+      const path = `/proc/sys/net/ipv4/conf/all/${name}`
+      if (!values.some(value => value === readFileSync(path, 'utf8').trim()))
+        writeFileSync(path, values[0])
+    }
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** Lets this host serve its connections while another one holds the address. It is never the source of new ones. */
+export async function addToLoopback(ip: string): Promise<void> {
+  const options = isIpv6(ip) ? ['nodad', 'preferred_lft', '0'] : ['scope', 'host']
+  await run('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', 'lo', ...options)
+}
+
+/** Does nothing if the interface lacks the address. */
+export async function removeAddress(ip: string, from: string): Promise<void> {
+  await run('ip', 'address', 'flush', 'dev', from, 'to', hostPrefixOf(ip))
+}
+
+/**
+ * Asks by ARP, or by neighbour discovery, whether a machine has the address. A datagram makes the kernel ask.
+ * @returns that machine's hardware address
+ */
+export async function findOwner(ip: string, place: Place, clock: Clock): Promise<string | undefined> {
+  const entry = ['to', ip, 'dev', place.interface]
+  await run('ip', 'neighbour', 'flush', ...entry)
+  const socket = createSocket(isIpv6(ip) ? 'udp6' : 'udp4').on('error', () => undefined)
+  try {
+    socket.send('', DISCARD_PORT, ip, () => undefined)
+    for (const waitMs of NEIGHBOUR_WAITS_MS) {
+      await sleep(clock, waitMs)
+      const mac = /lladdr (\S+)/.exec(await run('ip', 'neighbour', 'show', ...entry))?.[1]
+      if (mac !== undefined) return mac
+    }
+    return undefined
+  } finally {
+    socket.close()
+  }
+}
+
+/** Returns the clients of an address, as `ip:port`, whose connections may still have data to move. */
+export async function listClients(ip: string): Promise<string[]> {
+  const all = await listSockets(ip, 'connected')
+  const open = all.filter(({ state }) => state !== 'TIME-WAIT' && state !== 'FIN-WAIT-2')
+  // This host's own clients use `lo`, so they do not depend on the active balancer.
+  return open.map(({ client }) => client).filter(client => !client.startsWith(`${ip}:`))
+}
+
+/** Returns the ports with a socket that listens on the address itself. Such a socket takes the packets of unknown connections. */
+export async function boundPorts(ip: string): Promise<number[]> {
+  return (await listSockets(ip, 'listening')).map(({ port }) => port)
+}
+
+/**
+ * Deletes the sockets in TIME_WAIT. Such a socket would take the packets of a client that has since used
+ * the same port at another balancer.
+ * @returns false if the kernel cannot do that
+ */
+export async function forgetEndedConnections(ip: string): Promise<boolean> {
+  const list = async () =>
+    (await listSockets(ip, 'connected')).filter(({ state }) => state === 'TIME-WAIT')
+  const before = new Set((await list()).map(({ client }) => client))
+  if (before.size === 0) return true
+  await destroySockets(ip, 'time-wait')
+  const countLeft = async () => (await list()).filter(({ client }) => before.has(client)).length
+  const left = await countLeft()
+  if (left === 0) return true
+  await destroySockets(ip, 'time-wait') // `ss` misses sockets while others come and go
+  return left < before.size || (await countLeft()) === 0
+}
+
+/** Sends a reset to the clients that are left, so that those who only read do not wait for ever. */
+export function resetConnections(ip: string): Promise<void> {
+  return destroySockets(ip, 'connected')
+}
+
+/** Takes an address and its table from this host. Programs can be missing, so failures are ignored. */
+export async function releaseAddress(ip: string): Promise<void> {
+  await resetConnections(ip)
+  // The address goes first. With it and without the table, this host would reset the connections of the former active balancer.
+  await succeeds(run('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
+  await succeeds(setTable(ip, undefined))
+}
+
+/** Replaces the address's table in one step. @param via undefined deletes it */
+export async function setTable(ip: string, via: Place | undefined): Promise<void> {
+  await run('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
+}
+
+export function hasTable(ip: string): Promise<boolean> {
+  return succeeds(run('nft', `list chain ${tableOf(ip)} first`))
+}
+
+/** Asks the kernel whether it would take the table. Changes nothing. */
+export function canLoadTable(ip: string, via: Place): Promise<boolean> {
+  return succeeds(run('nft', '--check', tableText(ip, via)))
+}
+
+async function destroySockets(ip: string, state: string): Promise<void> {
+  await succeeds(run('ss', '-HKtn', 'state', state, 'src', `[${ip}]`))
+}
+
+/** A socket on `::` shows IPv4 as `[::ffff:10.0.0.9]:80`. Returns clients as HAProxy writes them, without brackets. */
+async function listSockets(ip: string, states: 'connected' | 'listening') {
+  const filter = states === 'listening' ? ['-l'] : ['state', states]
+  const lines = (await run('ss', '-Htn', ...filter, 'src', `[${ip}]`)).split('\n')
+  return lines.flatMap(line => {
+    const [state = '', , , local = '', peer] = line.trim().split(/\s+/)
+    return peer === undefined
+      ? []
+      : { state, port: Number(local.split(':').at(-1)), client: plainClient(peer) }
+  })
+}
+
+export function plainClient(text: string): string {
+  return text.replaceAll(/[[\]]|%[^:]*/g, '').replace(/^::ffff:(?=\d+\.)/, '')
+}
+
+function succeeds(running: Promise<unknown>): Promise<boolean> {
+  return running.then(
+    () => true,
+    () => false,
+  )
+}

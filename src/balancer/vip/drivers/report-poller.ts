@@ -1,0 +1,105 @@
+/** Asks the other balancers for their reports. Each is asked again as soon as it has answered. */
+import { type Clock, messageOf, sleep } from '../../../base/tools/index.ts'
+import { type OtherBalancers, SILENT_AFTER_MS } from '../other-balancers.ts'
+import { OTHERS_MAX, report } from '../report.ts'
+import type { AddressProblem } from '../status.ts'
+
+/**
+ * Asks with the balancer key. The answer comes when the report's version is not `since`, or after `REPORT_WAIT_MS`.
+ * @throws if there is no answer within about a second
+ */
+export type AskForReport = (
+  node: string,
+  since: number | undefined,
+  signal: AbortSignal,
+) => Promise<unknown>
+
+export const REPORT_WAIT_MS = 250
+const RETRY_MS = 250
+/** A member without the balancer key must not keep this agent busy. */
+const STRANGER_RETRY_MS = 1_000
+const STRANGERS_AT_ONCE = 8
+
+interface Failure {
+  readonly sinceMs: number
+  readonly atMs: number
+  readonly detail: string
+}
+
+export class ReportPoller {
+  readonly #others: OtherBalancers
+  readonly #ask: AskForReport
+  readonly #clock: Clock
+  readonly #onReport: () => void
+  readonly #failures = new Map<string, Failure>()
+  readonly #asked = new Set<string>()
+  #abort = new AbortController()
+
+  constructor(others: OtherBalancers, ask: AskForReport, clock: Clock, onReport: () => void) {
+    this.#others = others
+    this.#ask = ask
+    this.#clock = clock
+    this.#onReport = onReport
+  }
+
+  /** Begins to ask new balancers, and those that have failed to answer. */
+  refresh(): void {
+    const nowMs = this.#clock.nowMs()
+    const { members } = this.#others
+    const known = new Set(this.#others.reports().map(({ node }) => node))
+    for (const node of this.#failures.keys()) if (!members.has(node)) this.#failures.delete(node)
+    const failedAtMs = (node: string) => this.#failures.get(node)?.atMs ?? -Infinity
+    const due = [...members.keys()].filter(node => !this.#asked.has(node))
+    for (const node of due.sort((a, b) => Number(failedAtMs(a) > failedAtMs(b)) - 0.5)) {
+      const isKnown = known.has(node)
+      const hasRoom = isKnown || this.#asked.size < known.size + STRANGERS_AT_ONCE
+      const isAlive = members.get(node) === 'alive'
+      const retryMs = isKnown && isAlive ? RETRY_MS : STRANGER_RETRY_MS
+      if (hasRoom && (isKnown || isAlive) && nowMs - failedAtMs(node) >= retryMs)
+        void this.#follow(node)
+    }
+  }
+
+  /** Ends all questions until the next `refresh`. */
+  pause(): void {
+    this.#abort.abort()
+    this.#abort = new AbortController()
+  }
+
+  problems(nowMs: number): AddressProblem[] {
+    return [...this.#failures]
+      .filter(([node, { sinceMs }]) => this.#isAlive(node) && nowMs - sinceMs > SILENT_AFTER_MS)
+      .slice(0, OTHERS_MAX)
+      .map(([balancer, { detail }]) => ({ code: 'vip-balancer-silent', balancer, detail }))
+  }
+
+  async #follow(node: string): Promise<void> {
+    const { signal } = this.#abort
+    this.#asked.add(node)
+    try {
+      for (let since: number | undefined; ; ) {
+        const answer = report.safeParse(await this.#ask(node, since, signal))
+        signal.throwIfAborted()
+        if (!answer.success)
+          throw new Error('its answer is not understood; it may have another version')
+        // A member could pass the connection on to a real balancer.
+        if (answer.data.node !== node) throw new Error('another balancer has answered')
+        const isNew = this.#others.takeReport(answer.data, this.#clock.nowMs())
+        this.#failures.delete(node)
+        if (isNew) this.#onReport()
+        since = answer.data.version
+        await sleep(this.#clock, 5, signal) // a limit for a balancer that always answers at once
+      }
+    } catch (failure) {
+      const atMs = this.#clock.nowMs()
+      const sinceMs = (this.#isAlive(node) ? this.#failures.get(node)?.sinceMs : undefined) ?? atMs
+      if (!signal.aborted) this.#failures.set(node, { sinceMs, atMs, detail: messageOf(failure) })
+    } finally {
+      this.#asked.delete(node)
+    }
+  }
+
+  #isAlive(node: string): boolean {
+    return this.#others.members.get(node) === 'alive'
+  }
+}

@@ -1,0 +1,467 @@
+/** The loop for all addresses of this balancer. Each event and a timer ask for a pass: observe the host, let `LocalBalancer` decide, apply. */
+import { join } from 'node:path'
+import * as z from 'zod'
+import {
+  bootId,
+  type Deps,
+  Listeners,
+  messageOf,
+  StateFile,
+  sumOf,
+  type Timer,
+} from '../../../base/tools/index.ts'
+import type { ServiceStatus } from '../../../host/supervisor/index.ts'
+import { type AddressDeps, SharedAddress } from './address.ts'
+import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
+import { hasNetworkRights, hasProgram, hostAddresses, releaseAddress } from './network.ts'
+import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
+import { writeNow } from './write-now.ts'
+import { type Memory, memory } from '../election.ts'
+import { ANY_SUCCESSOR_MS } from '../handover.ts'
+import type { HealthFacts } from '../health.ts'
+import { type GossipClaim, LocalBalancer, withoutDurations } from '../local-balancer.ts'
+import type { BalancerMembers } from '../other-balancers.ts'
+import { type HostAddress, placeOf, routerIdsOf } from '../place.ts'
+import { type Report, report } from '../report.ts'
+import type { AddressSettings } from '../schema.ts'
+import {
+  type AddressProblem,
+  type AddressStatus,
+  type Move,
+  type MoveRefusal,
+  MoveRefusedError,
+  type MoveRequest,
+  type MoveTarget,
+  type SharedAddresses,
+} from '../status.ts'
+import type { AddressFacts } from '../view.ts'
+
+/** The ways to the other balancers. */
+export interface BalancerRing {
+  balancers(): BalancerMembers
+  /** True if this node wants to join a ring, and has found no member yet. */
+  isJoining(): boolean
+  readonly ask: AskForReport
+  /** Sends a claim by gossip. The receivers call `takeGossipClaim`. */
+  gossip(claim: GossipClaim): void
+}
+
+export interface SharingDeps
+  extends Omit<Deps, 'random'>,
+    KeepalivedDeps,
+    Pick<AddressDeps, 'isFrontend' | 'endKeepAlive' | 'requestAges'> {
+  readonly node: { readonly name: string; readonly ip: string }
+  /** A directory in `run_dir`. */
+  readonly directory: string
+  readonly ring: BalancerRing
+  readonly settings: () => AddressSettings
+  readonly health: () => HealthFacts
+  /** Returns the balancers whose stick tables are still on their way to this one. */
+  readonly learningFrom: () => readonly string[]
+  /** Says why a service does not run. */
+  readonly explain: (status: ServiceStatus) => string | undefined
+}
+
+const saved = z.object({
+  bootId: z.string(),
+  keepalived: keepalivedMemory,
+  addresses: z.array(z.object({ ip: z.string(), routerId: z.int(), memory })),
+  others: z.array(report),
+})
+
+const STATE_FILE = 'state.json'
+const PASS_EVERY_MS = 250
+const HOST_CHECK_EVERY_MS = 1_000
+const FOREIGN_CHECK_EVERY_MS = 10_000
+const FAILURE_SHOWN_MS = 60_000
+
+/** Takes keepalived, addresses and tables from a host that is no balancer any more. Does nothing on other hosts. */
+export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
+  const former = await readSaved(directory)
+  if (former === undefined || former.addresses.length === 0) return
+  await new Keepalived(directory, undefined, deps, () => undefined).stop()
+  for (const { ip } of former.addresses.filter(address => address.memory.isVerified))
+    await releaseAddress(ip)
+  writeNow(join(directory, STATE_FILE), '{}')
+}
+
+export class Sharing implements SharedAddresses, AsyncDisposable {
+  readonly #deps: SharingDeps
+  readonly #addresses = new Map<string, SharedAddress>()
+  readonly #keepalived: Keepalived
+  readonly #balancer: LocalBalancer
+  readonly #poller: ReportPoller
+  readonly #moves: Listeners<Move>
+  readonly #passes: Listeners
+  readonly #stopReports: () => void
+  readonly #releases = new Set<Promise<void>>()
+  #state: 'adopting' | 'running' | 'stopped' | 'ended' = 'adopting'
+  #version: number
+  #versionJson = ''
+  #savedJson = ''
+  #timer: Timer | undefined
+  #handedOverAtMs: number | undefined
+  #configuring: Promise<void> | undefined
+  #configureAtMs = -Infinity
+  #failure: { readonly detail: string; readonly atMs: number } | undefined
+  #host = { atMs: -Infinity, problems: [] as AddressProblem[], wasFrozen: false }
+  #foreign = { atMs: -Infinity, ids: new Map<number, string>() }
+
+  /** Adopts what an earlier agent has left. A problem does not end the agent: `problems` names it. */
+  static async start(deps: SharingDeps): Promise<Sharing> {
+    const found = await readSaved(deps.directory)
+    const sharing = new Sharing(deps, found?.bootId === bootId() ? found : undefined)
+    await sharing.#keepalived
+      .adopt()
+      .catch((failure: unknown) => sharing.#noteFailure(messageOf(failure)))
+    sharing.#state = 'running'
+    sharing.wake()
+    return sharing
+  }
+
+  private constructor(deps: SharingDeps, former: z.output<typeof saved> | undefined) {
+    const { clock, log, node } = deps
+    this.#deps = deps
+    this.#version = Math.floor(clock.wallMs()) // so that it differs from the previous agent's
+    this.#moves = new Listeners('moves', log)
+    this.#passes = new Listeners('addresses', log)
+    this.#keepalived = new Keepalived(deps.directory, former?.keepalived, deps, this.wake)
+    this.#balancer = new LocalBalancer(node.name, former?.others ?? [], clock.nowMs())
+    this.#poller = new ReportPoller(this.#balancer.others, deps.ring.ask, clock, this.wake)
+    // A restarted container has its old files, but a new network.
+    const isStillHere = (ip: string) => hostAddresses().some(address => address.ip === ip)
+    for (const { ip, routerId, memory } of former?.addresses ?? [])
+      this.#add(ip, routerId, isStillHere(ip) ? memory : undefined)
+    this.#stopReports = deps.supervisor.onChange(({ owner }) => owner === OWNER && this.wake())
+  }
+
+  /** Makes a pass now. Call it when the settings or the health have changed. */
+  readonly wake = (): void => {
+    if (this.#state === 'adopting' || this.#state === 'ended') return
+    this.#timer?.cancel()
+    try {
+      this.#pass(this.#deps.clock.nowMs())
+    } catch (failure) {
+      this.#noteFailure(messageOf(failure))
+    }
+    if (this.#addresses.size + this.#releases.size > 0)
+      this.#timer = this.#deps.clock.after(PASS_EVERY_MS, this.wake)
+    this.#passes.notify()
+  }
+
+  /** Calls the listener after each pass. @returns a function that removes the listener */
+  onPass(listener: () => void): () => void {
+    return this.#passes.add(listener)
+  }
+
+  onMove(listener: (move: Move) => void): () => void {
+    return this.#moves.add(listener)
+  }
+
+  /** Answers another balancer: when the version is not `since`, or after `REPORT_WAIT_MS`. */
+  async report(since: number | undefined): Promise<Report> {
+    await this.#waitUntil(() => this.#version !== since, REPORT_WAIT_MS)
+    return { ...this.#ownReport(), version: this.#version }
+  }
+
+  /** Takes another balancer's claim that it is active for these addresses. Any member can forge it. */
+  takeGossipClaim(node: string, ips: readonly string[]): void {
+    this.#balancer.others.takeGossipClaim(node, ips, this.#deps.clock.nowMs())
+  }
+
+  status(): AddressStatus[] {
+    return this.#balancer.status(this.#deps.clock.nowMs())
+  }
+
+  problems(): AddressProblem[] {
+    if (this.#addresses.size === 0 || this.#state !== 'running') return []
+    const nowMs = this.#deps.clock.nowMs()
+    return [
+      ...[...this.#addresses.values()].flatMap(address => this.#problemsOf(address, nowMs)),
+      ...this.#host.problems,
+      ...this.#keepalivedProblems(nowMs),
+      ...this.#poller.problems(nowMs),
+      ...this.#balancer.obstacles(nowMs),
+    ]
+  }
+
+  checkMove(request: MoveRequest): MoveTarget | MoveRefusal {
+    const { ip } = request
+    const election = this.#addresses.get(ip)?.election
+    return election?.checkMove(request) ?? { code: 'move-not-active', ip, active: [] }
+  }
+
+  async move(request: MoveRequest): Promise<MoveTarget> {
+    const { ip } = request
+    const election = this.#addresses.get(ip)?.election
+    if (election === undefined) throw new MoveRefusedError({ code: 'move-not-active', ip, active: [] })
+    const target = election.beginMove(request, this.#deps.clock.nowMs())
+    if ('code' in target) throw new MoveRefusedError(target)
+    const { to } = target
+    const { offer } = election
+    this.wake()
+    await this.#waitUntil(() => election.offer !== offer)
+    const hasMoved = () => election.active.names.includes(to)
+    if (!election.isActive) await this.#waitUntil(hasMoved, ANY_SUCCESSOR_MS)
+    if (hasMoved()) return target
+    const refusal = election.isActive ? election.checkMove({ ...request, to }) : target
+    throw new MoveRefusedError('code' in refusal ? refusal : { code: 'move-not-taken', ip, to })
+  }
+
+  /**
+   * Gives all addresses to other balancers, if there are any. Takes none from now on, unless it is the last one.
+   * @param patience aborted when any successor will do, also one that lacks servers
+   */
+  async handOver(patience: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    const isDone = () =>
+      [...this.#addresses.values()].every(({ election }) => !election.isHandingOver(clock.nowMs()))
+    this.#balancer.leave()
+    this.wake()
+    await this.#waitUntil(isDone, Infinity, patience)
+    this.#balancer.hurry()
+    this.wake()
+    await this.#waitUntil(isDone)
+    this.#handedOverAtMs ??= clock.nowMs()
+  }
+
+  /**
+   * Waits for the connections of a balancer that has handed over, until `failover.drain` has passed since then.
+   * @returns the number of connections that are left
+   */
+  async drain(signal: AbortSignal): Promise<number> {
+    const { clock, settings } = this.#deps
+    const waitedMs = clock.nowMs() - (this.#handedOverAtMs ?? clock.nowMs())
+    const draining = () =>
+      [...this.#addresses.values()].filter(({ election }) => election.isFinishing(clock.nowMs()))
+    await this.#waitUntil(() => draining().length === 0, settings().failover.drain - waitedMs, signal)
+    return sumOf(draining(), ({ election }) => election.report(clock.nowMs()).connections ?? 0)
+  }
+
+  /** Ends keepalived. The addresses stay on `lo` until the disposal, so that HAProxy can finish its answers. */
+  async stop(): Promise<void> {
+    if (this.#state !== 'running') return
+    this.#state = 'stopped'
+    for (const address of this.#addresses.values()) await address.resetOldConnections()
+    await this.#configuring
+    await this.#keepalived.stop()
+    this.wake()
+  }
+
+  /** Without `stop` or `handOver`, all stays as it is, for the next agent. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    const isFinal = this.#state === 'stopped' || this.#balancer.isLeaving
+    this.#state = 'ended'
+    this.#timer?.cancel()
+    this.#stopReports()
+    this.#poller.pause()
+    this.#keepalived.close()
+    this.#passes.notify()
+    await Promise.all([this.#configuring, ...this.#releases])
+    for (const address of this.#addresses.values())
+      await (isFinal ? address.release() : address.whenIdle())
+    if (isFinal) this.#addresses.clear()
+    this.#save()
+  }
+
+  #pass(nowMs: number): void {
+    const { ring, settings, health, learningFrom } = this.#deps
+    const { address: configured, failover } = settings()
+    for (const [ip, routerId] of routerIdsOf(configured, failover.router_id))
+      (this.#addresses.get(ip) ?? this.#add(ip, routerId, undefined)).routerId = routerId
+    if (this.#addresses.size === 0) {
+      this.#poller.pause()
+      return this.#configure(nowMs)
+    }
+    const addresses = this.#observe(nowMs)
+    const inRing = { members: ring.balancers(), isJoining: ring.isJoining() }
+    const decided = this.#balancer.decide(
+      { ...inRing, health: health(), learningFrom: learningFrom(), failover, configured, addresses },
+      nowMs,
+    )
+    const canWork = this.#host.problems.length === 0 && this.#state === 'running'
+    for (const [ip, address] of this.#addresses) {
+      const [wanted, facts] = [decided.get(ip), addresses.get(ip)]
+      if (wanted === undefined || facts === undefined) this.#remove(address)
+      else address.apply(wanted, facts, canWork, nowMs)
+    }
+    for (const [ip, { priority }] of decided) this.#keepalived.setPriority(ip, priority)
+    this.#poller.refresh()
+    this.#configure(nowMs)
+    this.#publish(nowMs)
+    for (const { move } of decided.values()) if (move !== undefined) this.#moves.notify(move)
+  }
+
+  #observe(nowMs: number): Map<string, AddressFacts> {
+    this.#keepalived.followProcess()
+    this.#checkHost(nowMs)
+    const all = hostAddresses()
+    const hasHook = this.#deps.settings().failover.hook !== null
+    const facts = new Map<string, AddressFacts>()
+    for (const [ip, address] of this.#addresses) {
+      this.#place(address, all)
+      facts.set(ip, address.observe(all, hasHook, nowMs))
+    }
+    return facts
+  }
+
+  #add(ip: string, routerId: number, former: Memory | undefined): SharedAddress {
+    const election = this.#balancer.add(ip, former, this.#deps.clock.nowMs())
+    const deps = { ...this.#deps, keepalived: this.#keepalived, wake: this.wake }
+    const address = new SharedAddress(election, routerId, deps)
+    this.#addresses.set(ip, address)
+    return address
+  }
+
+  #remove(address: SharedAddress): void {
+    this.#addresses.delete(address.ip)
+    const release = this.#release(address).finally(() => this.#releases.delete(release))
+    this.#releases.add(release)
+  }
+
+  async #release(address: SharedAddress): Promise<void> {
+    await this.#waitUntil(() => this.#keepalived.instanceOf(address.ip) === undefined, ANY_SUCCESSOR_MS)
+    if (!this.#addresses.has(address.ip)) await address.release()
+    this.#save()
+  }
+
+  #place(address: SharedAddress, all: readonly HostAddress[]): void {
+    const own = all.filter(({ ip, interface: name }) => name !== 'lo' && !this.#addresses.has(ip))
+    const options = { ringIp: this.#deps.node.ip, former: address.place }
+    const place = placeOf(address.ip, own, this.#deps.settings().failover, options)
+    address.isPlaced = place !== undefined
+    address.place = place ?? address.place
+  }
+
+  /** Finds what the host lacks, and replaces a keepalived that no longer works. */
+  #checkHost(nowMs: number): void {
+    if (nowMs - this.#host.atMs < HOST_CHECK_EVERY_MS) return
+    const missing = ['keepalived', 'ip'].filter(program => !hasProgram(program))
+    const problems: AddressProblem[] = missing.map(program => ({
+      code: 'vip-program-missing',
+      program,
+    }))
+    if (!hasNetworkRights()) problems.push({ code: 'vip-no-rights' })
+    const isFrozen = this.#keepalived.isFrozen()
+    const isStuck = [...this.#addresses.values()].some(({ watchdog }) =>
+      watchdog.isKeepalivedStuck(nowMs),
+    )
+    if (isStuck || (isFrozen && this.#host.wasFrozen)) {
+      this.#noteFailure(
+        `it ${isFrozen ? 'was frozen' : 'did not do what it reported'}, and has been replaced`,
+      )
+      this.#keepalived.kill()
+    }
+    this.#host = { atMs: nowMs, problems, wasFrozen: isFrozen }
+    if (nowMs - this.#foreign.atMs < FOREIGN_CHECK_EVERY_MS) return
+    this.#foreign.atMs = nowMs
+    this.#keepalived.foreignRouterIds().then(
+      ids => (this.#foreign.ids = ids),
+      () => undefined, // no file descriptor is free
+    )
+  }
+
+  #configure(nowMs: number): void {
+    if (this.#configuring !== undefined || this.#state !== 'running' || nowMs < this.#configureAtMs)
+      return
+    if (this.#host.problems.length > 0 && this.#addresses.size > 0) return // a keepalived that runs goes on
+    const instances = [...this.#addresses.values()].flatMap(address => address.instance() ?? [])
+    const before = this.#keepalived.memory.text
+    this.#configuring = this.#keepalived
+      .configure(instances, this.#deps.settings().failover.interval)
+      .catch((failure: unknown) => {
+        this.#noteFailure(messageOf(failure))
+        this.#configureAtMs = this.#deps.clock.nowMs() + HOST_CHECK_EVERY_MS
+      })
+      .finally(() => {
+        this.#configuring = undefined
+        if (this.#keepalived.memory.text !== before) this.wake()
+      })
+  }
+
+  #ownReport(): Omit<Report, 'version'> {
+    const own = this.#balancer.report(this.#deps.clock.nowMs())
+    const hasStopped = this.#state !== 'running' && this.#keepalived.memory.text === ''
+    return hasStopped ? { ...own, addresses: [] } : own
+  }
+
+  #publish(nowMs: number): void {
+    const json = withoutDurations(this.#ownReport())
+    if (json !== this.#versionJson) this.#version++
+    this.#versionJson = json
+    const claim = this.#balancer.nextGossipClaim(nowMs)
+    if (claim !== undefined) this.#deps.ring.gossip(claim)
+    this.#save()
+  }
+
+  #save(): void {
+    if (this.#addresses.size === 0 && this.#savedJson === '') return
+    const state = {
+      keepalived: this.#keepalived.memory,
+      addresses: [...this.#addresses.values()].map(({ ip, routerId, election }) => ({
+        ip,
+        routerId,
+        memory: election.memory,
+      })),
+      others: this.#addresses.size === 0 ? [] : this.#balancer.others.reports(),
+    }
+    const json = withoutDurations(state)
+    if (json === this.#savedJson) return
+    this.#savedJson = json
+    try {
+      writeNow(join(this.#deps.directory, STATE_FILE), JSON.stringify({ ...state, bootId: bootId() }))
+    } catch (failure) {
+      this.#noteFailure(messageOf(failure))
+    }
+  }
+
+  #problemsOf(address: SharedAddress, nowMs: number): AddressProblem[] {
+    const { ip, election, routerId } = address
+    const problems = this.#balancer.problemsOf(election, address.problems(nowMs), nowMs)
+    const chosen = this.#deps.settings().failover.interface ?? undefined
+    if (!address.isPlaced) problems.push({ code: 'vip-no-interface', ip, interface: chosen })
+    const file = this.#foreign.ids.get(routerId)
+    if (file !== undefined) problems.push({ code: 'vip-router-id-taken', ip, routerId, file })
+    return problems
+  }
+
+  #keepalivedProblems(nowMs: number): AddressProblem[] {
+    const status = this.#keepalived.status()
+    const isFailing = status !== undefined && status.state !== 'ready' && (status.failures ?? 0) > 1
+    const recent =
+      nowMs - (this.#failure?.atMs ?? -Infinity) < FAILURE_SHOWN_MS ? this.#failure : undefined
+    const faulty = [...this.#addresses.values()].find(({ watchdog }) =>
+      watchdog.isFaultUnexplained(nowMs),
+    )
+    const fault =
+      faulty && `it stays in the state FAULT for ${faulty.ip}; it may not see HAProxy or the interface`
+    const detail = (isFailing ? this.#deps.explain(status) : undefined) ?? recent?.detail ?? fault
+    return detail === undefined
+      ? []
+      : [{ code: 'vip-keepalived-fails', detail, hasLog: status !== undefined }]
+  }
+
+  #noteFailure(detail: string): void {
+    this.#failure = { detail, atMs: this.#deps.clock.nowMs() }
+  }
+
+  /** Resolves when the condition holds after a pass, or the time is up, or the signal is aborted, or this ends. */
+  #waitUntil(isDone: () => boolean, maxMs = Infinity, signal?: AbortSignal): Promise<void> {
+    const hasEnded = () => this.#state === 'ended' || signal?.aborted === true || isDone()
+    if (hasEnded()) return Promise.resolve()
+    return new Promise(resolve => {
+      const finish = () => {
+        timer.cancel()
+        stopLooking()
+        resolve()
+      }
+      const timer = this.#deps.clock.after(maxMs, finish)
+      const stopLooking = this.#passes.add(() => hasEnded() && finish())
+    })
+  }
+}
+
+/** Returns undefined if the file is missing or broken. */
+function readSaved(directory: string): Promise<z.output<typeof saved> | undefined> {
+  return new StateFile(join(directory, STATE_FILE), saved).read().catch(() => undefined)
+}

@@ -1,0 +1,70 @@
+/** Finds the interface and the router id of each address. Pure. */
+import { ipToBytes } from '../../base/tools/index.ts'
+import { type AddressSettings, ROUTER_ID_MAX } from './schema.ts'
+
+/** An address of this host. */
+export interface HostAddress {
+  readonly interface: string
+  readonly ip: string
+  readonly prefixLength: number
+}
+
+export interface Place {
+  readonly interface: string
+  /** This host's own address there. VRRP's packets, and those of old connections, go to it. */
+  readonly source: string
+}
+
+export function isIpv6(ip: string): boolean {
+  return ip.includes(':')
+}
+
+/**
+ * Finds the interface for an address. With a hook, the address can be outside all subnets. Then it goes to the interface of the ring.
+ * @param own this host's addresses, without the shared ones and without `lo`
+ * @param options.former the last place, which stays as long as it is right, because a change reloads all balancers
+ */
+export function placeOf(
+  ip: string,
+  own: readonly HostAddress[],
+  { interface: chosen, hook }: AddressSettings['failover'],
+  options: { readonly ringIp: string; readonly former: Place | undefined },
+): Place | undefined {
+  const ringInterface = own.find(address => address.ip === options.ringIp)?.interface
+  const usable = own.filter(
+    address => isIpv6(address.ip) === isIpv6(ip) && (chosen === null || address.interface === chosen),
+  )
+  const near = usable.filter(address => isInSubnet(ip, address))
+  const far = usable.filter(
+    address => chosen !== null || (hook !== null && address.interface === ringInterface),
+  )
+  const fitting = near.length > 0 ? near : far
+  const found =
+    fitting.find(address => address.ip === options.former?.source) ??
+    fitting.find(address => address.ip === options.ringIp) ??
+    fitting.find(address => !address.ip.startsWith('fe80:')) ??
+    fitting[0]
+  return found && { interface: found.interface, source: found.ip }
+}
+
+/** Maps each address to its `virtual_router_id`. The order in the configuration does not matter. */
+export function routerIdsOf(ips: readonly string[], first: number | null): Map<string, number> {
+  const bytesOf = (ip: string) => Buffer.from(ipToBytes(ip) ?? [])
+  const ids = new Map<string, number>()
+  const taken = new Set<string>() // IPv4 and IPv6 have separate ids
+  for (const ip of [...ips].sort((a, b) => bytesOf(a).compare(bytesOf(b)))) {
+    let id = first ?? (bytesOf(ip).at(-1) || ROUTER_ID_MAX)
+    while (taken.has(`${isIpv6(ip)}${id}`)) id = (id % ROUTER_ID_MAX) + 1
+    taken.add(`${isIpv6(ip)}${id}`)
+    ids.set(ip, id)
+  }
+  return ids
+}
+
+function isInSubnet(ip: string, { ip: own, prefixLength }: HostAddress): boolean {
+  const prefixOf = (text: string) => {
+    const bytes = Buffer.from(ipToBytes(text) ?? [0])
+    return BigInt(`0x${bytes.toString('hex')}`) >> BigInt(bytes.length * 8 - prefixLength)
+  }
+  return prefixOf(ip) === prefixOf(own)
+}

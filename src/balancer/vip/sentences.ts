@@ -1,0 +1,291 @@
+/** The alerts and sentences about shared addresses. Commands use them, too, so this file loads no other file of the module. */
+import {
+  type Advice,
+  age,
+  type AlertTypes,
+  count,
+  DOCTOR,
+  has,
+  ifKnown,
+  NO_ANSWER,
+  quoteLine,
+  say,
+  sentenceMaker,
+  type Sentences,
+  shell,
+} from '../../base/tools/index.ts'
+import type { AddressProblem, Health, HookFailure, Move, MoveRefusal, Obstacle, Role } from './index.ts'
+
+/** A move of a shared address, or the reason why it is refused. */
+export type MoveMessage = MoveRefusal | (Move & { readonly code: 'vip-moved' })
+export type AddressMessage = AddressProblem | MoveMessage
+
+/** A balancer's part in an address, as the API tells it. */
+interface Balancer {
+  readonly name: string
+  readonly role: string
+  readonly health: string
+  readonly isSilent: boolean
+  readonly isDraining: boolean
+  readonly connections?: number | undefined
+  readonly oldestMs?: number | undefined
+}
+
+interface Address {
+  readonly ip: string
+  readonly active: readonly string[]
+  readonly movingTo?: string | undefined
+  readonly balancers: readonly Balancer[]
+}
+
+const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
+
+/** The balancer works, but only at its own addresses. */
+const CANNOT_HOLD = {
+  topic: 'host',
+  level: 'error',
+  title: { present: 'cannot hold a shared address', past: 'could not hold a shared address' },
+  balancerNote: 'cannot hold address',
+  advice: ({ node }: { readonly node: string }): Advice => [
+    say`Do that on ${node}, then look again.`,
+    DOCTOR,
+  ],
+} as const
+
+export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
+  'vip-two-active': {
+    topic: 'host',
+    // Afterwards, `status` still names both for some minutes.
+    level: ({ agoMs }) => (agoMs > 0 ? 'notice' : 'error'),
+    subject: ({ ip }) => ip,
+    impact: 'two-active',
+    title: has('more than one active balancer'),
+    cause: ({ ip, active }) => say`${active} hold ${ip} at the same time`,
+    // IPv6 has no ARP.
+    advice: ({ ip }) => [
+      'See which machines answer for it, from another host.',
+      ip.includes(':') ? DOCTOR : shell`arping -c 2 ${ip}`,
+    ],
+    sentence: ({ ip, active, agoMs }) =>
+      agoMs === 0
+        ? say`${active} hold ${ip} at the same time, so connections can break. Check the network between the balancers: it must pass ${FIREWALL}. ${arping(ip)} shows each machine that answers`
+        : say`${active} held ${ip} at the same time${typeof agoMs === 'number' && agoMs < 1_000 ? '' : say` until ${age(agoMs)} ago`}, so connections may have broken. That is over. Usual causes are a frozen balancer, and a cut between them`,
+  },
+  'vip-none-active': {
+    topic: 'host',
+    level: 'error',
+    subject: ({ ip }) => ip,
+    impact: 'none-active',
+    title: has('no active balancer'),
+    cause: ({ ip }) => say`No balancer holds ${ip}`,
+    advice: () => ['See what keeps each balancer from it, on that host.', DOCTOR],
+    sentence: ({ ip }) =>
+      say`no balancer holds ${ip}, so visitors cannot reach the site there. Run muster doctor on each balancer. ${arping(ip)} shows whether a machine answers`,
+  },
+  'vip-vrrp-blocked': {
+    topic: 'member',
+    level: 'error',
+    subject: ({ balancer }) => balancer,
+    title: { present: ['gets no VRRP packets', 'get no VRRP packets'], past: 'got no VRRP packets' },
+    sentence: ({ ip, balancer, active }) =>
+      say`${balancer} gets no VRRP packets for ${ip} from ${active}. The site works, but if ${active} fails, ${balancer} takes over only after some seconds. Allow ${FIREWALL} between the balancers`,
+  },
+  'vip-balancer-silent': {
+    topic: 'member',
+    level: 'error',
+    subject: ({ balancer }) => balancer,
+    impact: 'unsure',
+    title: NO_ANSWER,
+    sentence: ({ balancer, detail }) =>
+      say`balancer ${balancer} does not answer this one${ifKnown` (${detail})`}, so they cannot plan a move, and may both hold an address. Allow ${FIREWALL} between the balancers, and give all of them the same cluster.balancer_key`,
+  },
+  'vip-move-breaks': {
+    topic: 'host',
+    level: 'warning',
+    subject: ({ balancer }) => balancer,
+    sentence: ({ balancer, obstacle }) =>
+      say`the address can move, but a planned move would break open connections, because ${obstacleText(balancer, obstacle)}`,
+  },
+  'vip-removed': {
+    topic: 'host',
+    level: 'warning',
+    sentence: ({ ip }) =>
+      say`somebody else has added ${ip} to an interface of this balancer, which was a backup. Muster has removed it. Take it out of this host's network settings. To move it: muster move-address`,
+  },
+  'vip-taken': {
+    ...CANNOT_HOLD,
+    sentence: ({ ip, mac }) =>
+      say`${ifKnown`the machine with the hardware address ${mac}` || 'another program on this host'} has ${ip}, so this balancer does not take it. Its own addresses work. Remove the address there, or write a free one at balancer.address`,
+  },
+  'vip-no-interface': {
+    ...CANNOT_HOLD,
+    sentence: ({ ip, interface: name }) =>
+      say`${ifKnown`interface ${name} is missing, is down, or has no address of the same family as ${ip}` || say`no interface of this host has ${ip} in its subnet`}, so this balancer cannot hold it. Its own addresses work. ${ifKnown`Bring ${name} up with an address of its own, which VRRP needs, or correct balancer.failover.interface` || 'Bring the interface up with an address of its own. Or correct balancer.address, or name the interface in balancer.failover.interface'}`,
+  },
+  'vip-program-missing': {
+    ...CANNOT_HOLD,
+    sentence: ({ program }) =>
+      say`the program ${program} is missing, so this balancer cannot hold a shared address. Its own addresses work. Install the package ${program === 'ip' ? 'iproute2' : program}`,
+  },
+  'vip-no-rights': {
+    ...CANNOT_HOLD,
+    sentence:
+      'this agent may not change addresses, so this balancer cannot hold a shared address. Its own addresses work. Run the agent as root. A container needs cap_add: [NET_ADMIN, NET_RAW]',
+  },
+  'vip-router-id-taken': {
+    ...CANNOT_HOLD,
+    sentence: ({ ip, routerId, file }) =>
+      say`another keepalived on this host uses virtual_router_id ${routerId} (${file}), which ${ip} needs. HAProxy keeps running. Stop that keepalived, or write another balancer.failover.router_id on all balancers`,
+  },
+  'vip-keepalived-fails': {
+    ...CANNOT_HOLD,
+    title: { prefix: 'keepalived on', present: 'has failed', past: 'had failed' },
+    balancerNote: 'keepalived failed',
+    advice: ({ node, hasLog }) =>
+      hasLog
+        ? [say`Read its log on ${node}.`, 'muster logs keepalived']
+        : [say`Remove the cause on ${node}, then look again.`, DOCTOR],
+    sentence: ({ detail, hasLog }) =>
+      say`keepalived has failed on this balancer${ifKnown`: ${quoteLine(detail)}`}. HAProxy keeps running, and Muster tries again${hasLog === false ? '' : '. To see more: muster logs keepalived'}`,
+  },
+  'failover-hook-fails': {
+    topic: 'host',
+    level: 'error',
+    title: { prefix: 'The failover hook of', present: 'fails', past: 'failed' },
+    sentence: ({ ip, isActive, detail }) =>
+      say`balancer.failover.hook fails for ${ip} (${detail}). ${isActive ? 'This balancer holds the address, but visitors may not reach it' : 'This balancer does not hold the address, but visitors may still be sent here'}. The agent keeps trying; repair the command`,
+  },
+}
+
+export const MOVE_SENTENCES: Sentences<MoveMessage> = {
+  'vip-moved': ({ ip, from, to, cause }) =>
+    say`${ifKnown`${ip} has moved from ${from} to ${to}` || say`${to} holds ${ip}`}${ifKnown`, because ${moveCause({ from, to, cause })}`}`,
+  'move-not-active': ({ ip, active }) =>
+    say`this balancer does not hold ${ip}${ifKnown`; it is on ${active}`}`,
+  'move-no-target': ({ ip, to }) =>
+    say`${ifKnown`${to} cannot take` || 'no other balancer can take'} ${ip}; muster status shows the balancers that share it`,
+  'move-to-worse': ({ ip, to, health }) =>
+    say`${ip} would go to ${to}, which is worse for visitors: ${healthText(health)}`,
+  'move-breaks': ({ ip, balancer, obstacle }) =>
+    say`the move would break all open connections to ${ip}, such as downloads and WebSockets, because ${obstacleText(balancer, obstacle)}`,
+  'move-running': ({ ip, from, to }) =>
+    say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
+  'move-not-taken': ({ ip, to }) =>
+    say`${to} has not taken ${ip} in time, so the address stays where it was. Run muster doctor on ${to}`,
+}
+
+export const addressSentence = sentenceMaker<AddressMessage>({
+  code: { ...ADDRESS_ALERTS, ...MOVE_SENTENCES },
+})
+
+const HEALTH: Readonly<Record<Health, string>> = {
+  ready: 'ready',
+  alone: 'it sees no other member of the ring',
+  'some-pools-empty': 'some of its pools have no live server',
+  'all-pools-empty': 'none of its pools has a live server',
+  unresponsive: 'its HAProxy does not answer',
+  drained: 'an operator has drained it',
+  leaving: 'it stops',
+  down: 'its HAProxy does not run',
+}
+
+const ROLES: Readonly<Record<Exclude<Role, 'active'> | 'former active' | 'unknown', string>> = {
+  'former active': 'gives it up',
+  unknown: 'may be gone',
+  taking: 'takes it over',
+  backup: 'is a backup',
+  listening: 'waits for VRRP packets of the active balancer',
+  fault: 'cannot hold it',
+}
+
+/** Each text follows "on lb-1,". */
+const OBSTACLES: Readonly<Record<Obstacle, string>> = {
+  'no-nft': 'the program nft is missing. Install the package nftables there',
+  'no-ss': 'the program ss is missing. Install the package iproute2 there',
+  'nft-refused':
+    "the kernel refuses Muster's nft table. It needs the modules nft_socket, nft_dup_ipv4 and nft_dup_ipv6",
+  'no-socket-destroy':
+    'the kernel cannot delete old sockets (INET_DIAG_DESTROY). Wait until that balancer has been without the address for a minute',
+  'arp-settings':
+    'Muster cannot set net.ipv4.conf.all.arp_ignore=1 and arp_announce=2. A container needs both in its sysctls',
+  bound:
+    'HAProxy is bound to the shared address itself. In the template, write only the port: bind :80',
+  hook: 'balancer.failover.hook moves the address, and such a network does not let Muster forward packets to the former active balancer',
+}
+
+/** Returns for example `lb-1 holds 10.0.0.50; lb-2 is a backup (ready)`. */
+export function addressSummary(address: Address): string {
+  const { ip, active, balancers } = address
+  const isActive = ({ name }: Balancer) => active.includes(name)
+  const parts = [...balancers.filter(isActive), ...balancers.filter(other => !isActive(other))].map(
+    balancer => {
+      const role = isActive(balancer) ? say`holds ${ip}` : textIn(ROLES, addressRole(address, balancer))
+      return say`${balancer.name} ${role} (${addressBalancerText(address, balancer)})`
+    },
+  )
+  const start = active.length === 0 ? say`no balancer holds ${ip}; ` : ''
+  return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
+}
+
+/** Returns the role to show. A balancer without power has last said that it is the active balancer. */
+export function addressRole({ active }: Address, { name, role, isSilent }: Balancer): string {
+  if (active.includes(name)) return 'active'
+  if (isSilent) return 'unknown'
+  return role === 'active' ? 'former active' : role
+}
+
+/** Says how healthy a balancer is, and how far its move of an address is. */
+export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
+  if (balancer.isSilent) return 'its agent does not answer'
+  const move = balancer.role === 'active' ? ifKnown`; hands over to ${movingTo}` : ''
+  const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
+  return say`${healthText(balancer.health)}${move}${rest}`
+}
+
+/** Says what a drained balancer still has, such as `it still holds a shared address`. */
+export function addressUseText(
+  use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
+): string {
+  if (use.held > 0) return 'it still holds a shared address'
+  return use.connections === 0 ? 'it holds no shared address' : `it ${connectionsText(use)}`
+}
+
+/** Returns for example `still has 14 connections, oldest 3 m`. */
+export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
+  if (left.connections === undefined) return 'counts its connections'
+  return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
+}
+
+function arping(ip: string): string {
+  const program = typeof ip === 'string' && ip.includes(':') ? 'ndisc6 -m' : 'arping -c 2'
+  return say`On another host, ${program} ${ip}${program === 'ndisc6 -m' ? ' INTERFACE' : ''}`
+}
+
+function healthText(health: string): string | undefined {
+  return textIn(HEALTH, health)
+}
+
+function obstacleText(balancer: string, obstacle: string): string {
+  return say`on ${balancer}, ${textIn(OBSTACLES, obstacle)}`
+}
+
+function textIn(table: Readonly<Record<string, string>>, code: unknown): string | undefined {
+  return typeof code === 'string' && Object.hasOwn(table, code) ? table[code] : undefined
+}
+
+function moveCause({ from, cause }: Omit<Move, 'ip'>): string | undefined {
+  switch (cause) {
+    case 'failover':
+      return ifKnown`${from} fell silent, or gave it up`
+    case 'operator':
+      return 'an operator has asked for it'
+    case 'drained':
+      return ifKnown`an operator has drained ${from}`
+    case 'leaving':
+      return ifKnown`${from} stops`
+    case 'unhealthy':
+      return ifKnown`${from} lacks servers, or its HAProxy does not answer`
+    default:
+      return undefined
+  }
+}

@@ -1,0 +1,175 @@
+/** The shared addresses as the other modules see and move them. */
+import { MusterError } from '../../base/tools/index.ts'
+import type { Health } from './health.ts'
+
+/**
+ * The part of a balancer in one address.
+ * - `active`: the address is on its interface.
+ * - `taking`: it takes the address over in a planned move.
+ * - `backup`: it takes over if the active balancer falls silent.
+ * - `listening`: it takes part in VRRP without the address, until it hears the active balancer there.
+ * - `fault`: it cannot hold the address. A problem says why.
+ */
+export const ROLES = ['active', 'taking', 'backup', 'listening', 'fault'] as const
+export type Role = (typeof ROLES)[number]
+
+/**
+ * The reasons why a planned move would break the open connections.
+ * - `no-nft`, `no-ss`: the program is missing.
+ * - `nft-refused`: the kernel lacks NFT_SOCKET or NFT_DUP.
+ * - `no-socket-destroy`: the kernel lacks INET_DIAG_DESTROY, and the balancer was active in the last minute.
+ * - `arp-settings`: `arp_ignore=1` and `arp_announce=2` cannot be set, as in a container without `sysctls`.
+ * - `bound`: HAProxy listens on the shared address itself, instead of on all addresses.
+ * - `hook`: a provider or a router moves the address. Such a network may drop forwarded packets, so Muster forwards none.
+ */
+export const OBSTACLES = [
+  'no-nft',
+  'no-ss',
+  'nft-refused',
+  'no-socket-destroy',
+  'arp-settings',
+  'bound',
+  'hook',
+] as const
+export type Obstacle = (typeof OBSTACLES)[number]
+
+/** One balancer's part in one address, as that balancer has last told it. */
+export interface Participant {
+  readonly name: string
+  readonly role: Role
+  readonly health: Health
+  /** True if its agent has not answered for a second. The other fields may be outdated. */
+  readonly isSilent: boolean
+  /** True if the balancer was active, and may still have connections. The active one forwards their packets. */
+  readonly isDraining: boolean
+  /** The number of those connections. It is 0 unless `isDraining`, and undefined before the first count. */
+  readonly connections: number | undefined
+  /** The age of the oldest connection, ms, if HAProxy tells it. */
+  readonly oldestMs: number | undefined
+  readonly obstacle: Obstacle | undefined
+}
+
+export interface AddressStatus {
+  readonly ip: string
+  /** The balancers that have the address now. Normally that is one. A silent one counts only if nobody else has the address. */
+  readonly active: readonly string[]
+  /** The balancer to which the active one hands the address over now. */
+  readonly movingTo: string | undefined
+  /** All balancers that share the address, also this one, sorted by name. */
+  readonly balancers: readonly Participant[]
+}
+
+/** The causes of a move. `failover`: the active balancer fell silent or gave up. `unhealthy`: it could not serve. */
+export const MOVE_CAUSES = ['start', 'failover', 'operator', 'drained', 'leaving', 'unhealthy'] as const
+export type MoveCause = (typeof MOVE_CAUSES)[number]
+
+/** A change of the active balancer, as this balancer has seen it. */
+export interface Move {
+  readonly ip: string
+  readonly from: string | undefined
+  readonly to: string
+  readonly cause: MoveCause
+}
+
+/** Something that is wrong with a shared address. Times are in ms. */
+export type AddressProblem =
+  /** Several balancers are active. If `agoMs` is not 0, that has been over for this time, at most 10 minutes. */
+  | {
+      readonly code: 'vip-two-active'
+      readonly ip: string
+      readonly active: readonly string[]
+      readonly agoMs: number
+    }
+  | { readonly code: 'vip-none-active'; readonly ip: string }
+  /** `balancer` gets no VRRP packets from `active`. It takes over only when the ring says that `active` has failed. */
+  | {
+      readonly code: 'vip-vrrp-blocked'
+      readonly ip: string
+      readonly balancer: string
+      readonly active: string
+    }
+  /** A machine answers for the address, and no balancer says that it holds it. `mac` undefined: this host, by another program. */
+  | { readonly code: 'vip-taken'; readonly ip: string; readonly mac: string | undefined }
+  /** Somebody else has put the address on an interface of this backup, in the last 10 minutes. Muster has removed it. */
+  | { readonly code: 'vip-removed'; readonly ip: string }
+  /** No interface has the address in its subnet, or `failover.interface` is missing, down, or has no address of that family. */
+  | { readonly code: 'vip-no-interface'; readonly ip: string; readonly interface: string | undefined }
+  /** `program`: `keepalived`, or `ip` of iproute2. */
+  | { readonly code: 'vip-program-missing'; readonly program: string }
+  /** The agent lacks NET_ADMIN or NET_RAW. */
+  | { readonly code: 'vip-no-rights' }
+  /** keepalived refuses its file, keeps ending, or was frozen and has been replaced. `detail`: its words, or the supervisor's. It has no log before its first start. */
+  | { readonly code: 'vip-keepalived-fails'; readonly detail: string; readonly hasLog: boolean }
+  /** Another keepalived on this host has the same `virtual_router_id` in `file`. */
+  | {
+      readonly code: 'vip-router-id-taken'
+      readonly ip: string
+      readonly routerId: number
+      readonly file: string
+    }
+  /** A planned move to or from `balancer` would break connections. Not reported for `hook`. */
+  | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: Obstacle }
+  /** A member has the role of a balancer, but does not answer with the balancer key. It shares no address. */
+  | { readonly code: 'vip-balancer-silent'; readonly balancer: string; readonly detail: string }
+
+export interface MoveRequest {
+  readonly ip: string
+  /** The successor. Default: the healthiest other balancer. */
+  readonly to?: string | undefined
+  /** True if the address moves even if connections break, or `to` is less healthy than the active balancer. */
+  readonly isForced: boolean
+}
+
+export interface MoveTarget {
+  readonly to: string
+  /** The former active balancer, if the move must wait for the end of its connections. */
+  readonly waitsFor?: string | undefined
+}
+
+/** The reason why an address has not moved. `--yes` overrides `move-breaks`, `move-to-worse`, and the wait of `move-running`. */
+export type MoveRefusal =
+  | { readonly code: 'move-not-active'; readonly ip: string; readonly active: readonly string[] }
+  | { readonly code: 'move-no-target'; readonly ip: string; readonly to: string | undefined }
+  | {
+      readonly code: 'move-to-worse'
+      readonly ip: string
+      readonly to: string
+      readonly health: Health
+    }
+  | {
+      readonly code: 'move-breaks'
+      readonly ip: string
+      readonly balancer: string
+      readonly obstacle: Obstacle
+    }
+  /** The move from `from` to `to` has not ended. */
+  | { readonly code: 'move-running'; readonly ip: string; readonly from: string; readonly to: string }
+  | { readonly code: 'move-not-taken'; readonly ip: string; readonly to: string }
+
+/** The address has not moved. */
+export class MoveRefusedError extends MusterError {
+  readonly code = 'VIP_MOVE_REFUSED'
+  readonly refusal: MoveRefusal
+
+  constructor(refusal: MoveRefusal) {
+    super(`${refusal.ip} has not moved: ${refusal.code}`)
+    this.refusal = refusal
+  }
+}
+
+/** The shared addresses of a balancer. Without `balancer.address`, the lists are empty. */
+export interface SharedAddresses {
+  /** Returns the addresses without a question to anybody, because the balancers tell each other all changes at once. */
+  status(): readonly AddressStatus[]
+  problems(): readonly AddressProblem[]
+  /** Reports each new active balancer, also the first one after a boot. @returns a function that ends the reports */
+  onMove(listener: (move: Move) => void): () => void
+  /** Tells where an address of this balancer would go, or why it would not. Changes nothing. */
+  checkMove(request: MoveRequest): MoveTarget | MoveRefusal
+  /**
+   * Hands over an address that this balancer holds. Resolves when the other balancer has it. The open
+   * connections stay here, and `status` counts them.
+   * @throws MoveRefusedError
+   */
+  move(request: MoveRequest): Promise<MoveTarget>
+}

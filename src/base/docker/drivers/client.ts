@@ -1,0 +1,185 @@
+import { type IncomingMessage, request } from 'node:http'
+import * as z from 'zod'
+import { hasCode, JobQueue, messageOf } from '../../tools/index.ts'
+import { EngineError, EngineUnreachableError } from '../errors.ts'
+
+/** The API of Docker 20.10. Newer engines accept it, or say which one they need. */
+const API_VERSION = '1.41'
+/** The engine can need some seconds to start a container when its disk is slow. */
+const ANSWER_MS_MAX = 60_000
+/** An engine that hangs does not even tell its version. */
+const VERSION_MS_MAX = 5_000
+const ANSWER_BYTES_MAX = 16 * 2 ** 20
+/** A proxy before the engine can answer with a whole page. */
+const MESSAGE_LENGTH_MAX = 1_000
+
+const Version = z.object({
+  MinAPIVersion: z
+    .string()
+    .regex(/^\d+\.\d+$/)
+    .optional(),
+})
+
+type Query = Readonly<Record<string, string | number | undefined>>
+
+interface RequestOptions {
+  readonly query?: Query
+  /** Is sent as JSON. */
+  readonly body?: unknown
+  readonly headers?: Readonly<Record<string, string>>
+  readonly signal?: AbortSignal | undefined
+  /** Maximum time without a byte from the engine. 0: no limit, for requests that wait. */
+  readonly timeoutMs?: number
+}
+
+/** A container engine. Each request has a connection of its own, so that no request waits for another. */
+export class DockerClient {
+  /** Starts of containers. If 200 start at once, the engine needs more than a minute for each answer. */
+  readonly starts = new JobQueue(4)
+  readonly #socketPath: string
+  #version: Promise<string> | undefined
+
+  constructor(socketPath: string) {
+    this.#socketPath = socketPath
+  }
+
+  /**
+   * Sends a request, and checks the answer.
+   * @param path for example `/containers/json`, without the version of the API
+   * @throws EngineError, EngineUnreachableError
+   */
+  async ask<T>(
+    method: string,
+    path: string,
+    schema: z.ZodType<T>,
+    options: RequestOptions = {},
+  ): Promise<T> {
+    return this.#parse(await this.#read(await this.stream(method, path, options)), schema, path)
+  }
+
+  /** Like `ask`, for a request whose answer does not matter. */
+  async tell(method: string, path: string, options: RequestOptions = {}): Promise<void> {
+    await this.#read(await this.stream(method, path, options))
+  }
+
+  /**
+   * Sends a request whose answer has one JSON object in each line, such as events or the progress of a
+   * pull. @throws EngineError, EngineUnreachableError
+   */
+  async *lines<T>(
+    method: string,
+    path: string,
+    schema: z.ZodType<T>,
+    options: RequestOptions = {},
+  ): AsyncGenerator<T> {
+    const answer = await this.stream(method, path, options)
+    let rest = ''
+    try {
+      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+        const lines = (rest + chunk).split('\n')
+        rest = lines.pop() ?? ''
+        if (rest.length > ANSWER_BYTES_MAX) throw new Error('a line of its answer is too long')
+        for (const line of lines) if (line.trim() !== '') yield this.#parse(line, schema, path)
+      }
+    } catch (failure) {
+      throw this.#unreachable(failure)
+    }
+  }
+
+  /** Sends a request. The caller reads the answer. @throws EngineError, EngineUnreachableError */
+  async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
+    this.#version ??= this.#chooseVersion()
+    const version = await this.#version.catch((failure: unknown) => {
+      this.#version = undefined // the next request tries again
+      throw failure
+    })
+    return await this.#send(method, `/v${version}${path}`, options)
+  }
+
+  async #chooseVersion(): Promise<string> {
+    const text = await this.#read(await this.#send('GET', '/version', { timeoutMs: VERSION_MS_MAX }))
+    const { MinAPIVersion: oldest = API_VERSION } = this.#parse(text, Version, '/version')
+    return Number(oldest.split('.')[1]) > Number(API_VERSION.split('.')[1]) ? oldest : API_VERSION
+  }
+
+  #send(
+    method: string,
+    path: string,
+    { query = {}, body, headers = {}, signal, timeoutMs = ANSWER_MS_MAX }: RequestOptions,
+  ): Promise<IncomingMessage> {
+    const given = Object.entries(query).flatMap(([key, value]) =>
+      value === undefined ? [] : [[key, String(value)] as [string, string]],
+    )
+    const parameters = new URLSearchParams(given).toString()
+    const content = body === undefined ? undefined : JSON.stringify(body)
+    return new Promise((resolve, reject) => {
+      const sent = request({
+        socketPath: this.#socketPath,
+        method,
+        path: parameters === '' ? path : `${path}?${parameters}`,
+        headers: { ...(content !== undefined && { 'content-type': 'application/json' }), ...headers },
+        agent: false,
+        timeout: timeoutMs,
+        ...(signal !== undefined && { signal }),
+      })
+      sent.on('timeout', () => sent.destroy(new Error('it does not answer')))
+      sent.on('error', failure => reject(this.#unreachable(failure)))
+      sent.on('response', answer => {
+        answer.on('error', () => undefined) // the reader gets the error, too
+        const { statusCode = 0 } = answer
+        if (statusCode < 400) return resolve(answer)
+        this.#read(answer).then(text => reject(new EngineError(statusCode, messageIn(text))), reject)
+      })
+      sent.end(content)
+    })
+  }
+
+  async #read(answer: IncomingMessage): Promise<string> {
+    const chunks: Buffer[] = []
+    let bytes = 0
+    try {
+      for await (const chunk of answer as AsyncIterable<Buffer>) {
+        chunks.push(chunk)
+        bytes += chunk.length
+        if (bytes > ANSWER_BYTES_MAX) throw new Error('its answer is too long')
+      }
+    } catch (failure) {
+      throw this.#unreachable(failure)
+    }
+    return Buffer.concat(chunks).toString()
+  }
+
+  #parse<T>(text: string, schema: z.ZodType<T>, path: string): T {
+    try {
+      return schema.parse(JSON.parse(text))
+    } catch (cause) {
+      const problem = `its answer to ${path} is not that of Docker's API. Check the engine, and docker.socket`
+      throw this.#unreachable(new Error(problem, { cause }))
+    }
+  }
+
+  #unreachable(cause: unknown): EngineUnreachableError {
+    if (cause instanceof EngineUnreachableError) return cause
+    const path = this.#socketPath
+    if (hasCode(cause, 'ENOENT') || hasCode(cause, 'ECONNREFUSED'))
+      return new EngineUnreachableError(`no container engine answers on ${path}. Is Docker running?`, {
+        cause,
+      })
+    if (hasCode(cause, 'EACCES'))
+      return new EngineUnreachableError(
+        `this user must not use ${path}. Add the user to the group docker, or run the agent as root`,
+        { cause },
+      )
+    return new EngineUnreachableError(`the container engine at ${path} fails: ${messageOf(cause)}`, {
+      cause,
+    })
+  }
+}
+
+function messageIn(text: string): string {
+  try {
+    return String((JSON.parse(text) as { message?: unknown }).message ?? text)
+  } catch {
+    return text.trim().slice(0, MESSAGE_LENGTH_MAX) || 'the engine gave no reason'
+  }
+}

@@ -1,0 +1,369 @@
+import {
+  type Clock,
+  deferred,
+  JobQueue,
+  Listeners,
+  type Log,
+  messageOf,
+  sumOf,
+  type Timer,
+  withoutSecrets,
+} from '../../tools/index.ts'
+import { fitEntry } from '../fit-entry.ts'
+import { encodeLine } from '../line.ts'
+import { Pools } from '../pools.ts'
+import type { JournalPage, JournalQuery } from '../query.ts'
+import type { LastAgentEvent, AnyRecord, JournalEntry, JournalRecord, PoolServer } from '../records.ts'
+import { loadJournal } from './loading.ts'
+import { type PastPools, readPage, readPools } from './reading.ts'
+import { type JournalConfig, type OpenFile, openFile, SegmentWriter } from './segment-writer.ts'
+
+export interface JournalDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly open?: OpenFile
+}
+
+/**
+ * After this time, written records are synced to the disk together, because a sync takes up to
+ * 30 ms. A power failure before the sync can lose them. If only the agent is killed, the
+ * kernel still writes them.
+ */
+const SYNC_MS = 200
+const RETRY_MS = 5_000
+/** Maximum number of bytes that wait for the disk. 5,000 joins at once need a third of it. */
+const QUEUE_BYTES_MAX = 4 * 1024 * 1024
+const BATCH_BYTES_MAX = 256 * 1024
+/** If the disk hangs, `read` and `close` wait no longer than this for queued records. */
+const WAIT_MS_MAX = 1_000
+/**
+ * Number of indexes to skip after a restart. A power failure can delete the newest records,
+ * but clients may already know their indexes, so new records must not get the same ones.
+ */
+const RESTART_SKIP = 10_000
+
+/** A time during which the journal cannot be written. The records of this time are lost. */
+interface Gap {
+  lostCount: number
+  readonly reason: string
+}
+
+interface QueuedRecord {
+  readonly line: Buffer
+  readonly record: AnyRecord
+}
+
+/**
+ * Opens the journal. Never throws: if the directory cannot be used, logs this and retries
+ * later.
+ */
+export async function openJournal(config: JournalConfig, deps: JournalDeps): Promise<Journal> {
+  const journal = new Journal(config, deps)
+  await journal.start()
+  return journal
+}
+
+/** Appends records to files and reads them. `append` never waits for the disk. */
+export class Journal implements AsyncDisposable {
+  readonly #directory: string
+  readonly #deps: JournalDeps
+  readonly #writer: SegmentWriter
+  /** The servers of all pools. Each record is applied when it leaves the queue. */
+  #pools = new Pools()
+  /** Time of the last record that was applied to `#pools`, or 0. */
+  #lastAt = 0
+  #isLoaded = false
+  #nextIndex = 1
+  #queue: QueuedRecord[] = []
+  #queueBytes = 0
+  #gap: Gap | undefined
+  #writing: Promise<void> | undefined
+  readonly #reads = new JobQueue()
+  /** Gets each new record, even if the disk is full. */
+  readonly listeners: Listeners<JournalRecord>
+  #syncing: Promise<void> = Promise.resolve()
+  #syncTimer: Timer | undefined
+  #retryPause: Timer | undefined
+  #isClosed = false
+
+  constructor(config: JournalConfig, deps: JournalDeps) {
+    this.#directory = config.directory
+    this.#deps = deps
+    this.listeners = new Listeners('journal', deps.log)
+    this.#writer = new SegmentWriter(config, deps.open ?? openFile)
+  }
+
+  /** Undefined if the journal can be written. */
+  get problem(): string | undefined {
+    if (this.#gap === undefined) return undefined
+    const { reason, lostCount } = this.#gap
+    const problem = `the journal in ${this.#directory} cannot be written: ${reason}`
+    return `${problem}; ${lostCount} records are missing so far; everything else works`
+  }
+
+  get lastAgentEvent(): LastAgentEvent | undefined {
+    return this.#pools.lastAgentEvent
+  }
+
+  pools(): PoolServer[] {
+    return this.#pools.list()
+  }
+
+  /** Time of the oldest record, if known. */
+  get beginsAt(): number | undefined {
+    const minAt = this.#writer.segments[0]?.minAt
+    return Number.isFinite(minAt) ? minAt : undefined // infinite if unknown
+  }
+
+  /** Older records were deleted. */
+  get firstIndex(): number {
+    return this.#writer.segments[0]?.firstIndex ?? 0
+  }
+
+  /** No record has a higher index. */
+  get lastIndex(): number {
+    return this.#nextIndex - 1
+  }
+
+  /** Returns the size of the segments that begin after an index. */
+  bytesAfter(index: number): number {
+    return sumOf(
+      this.#writer.segments.filter(({ firstIndex }) => firstIndex > index),
+      'bytes',
+    )
+  }
+
+  async start(): Promise<void> {
+    try {
+      await this.#load()
+    } catch (failure) {
+      await this.#handleFailure(failure, [])
+    }
+  }
+
+  /** @returns the index of the entry's last record */
+  append(entry: JournalEntry): number {
+    const at = this.#wallMs()
+    try {
+      for (const body of fitEntry(withoutSecrets(entry))) {
+        const record = { index: this.#nextIndex++, at, kind: entry.kind, ...body } as JournalRecord
+        this.#enqueue(record)
+        this.listeners.notify(record)
+      }
+    } catch (failure) {
+      const fields = { kind: entry.kind, reason: messageOf(failure) }
+      this.#deps.log.error(fields, 'an entry cannot be written as JSON and is missing in the journal')
+    }
+    return this.#nextIndex - 1
+  }
+
+  /** Reads records. Never throws: logs and skips segments that cannot be read. */
+  read(query: JournalQuery): Promise<JournalPage> {
+    const onError = (path: string, failure: unknown) =>
+      this.#deps.log.warn({ path, reason: messageOf(failure) }, 'a part of the journal cannot be read')
+    return this.#readWhenWritten(() => readPage(this.#writer.segments, query, onError))
+  }
+
+  /**
+   * Rebuilds the pools of a past time.
+   * @param ms wall clock time in milliseconds since 1970
+   * @returns undefined if the journal has no records of that time
+   * @throws the system's error if the journal cannot be read
+   */
+  poolsAt(ms: number): Promise<PastPools | undefined> {
+    return this.#readWhenWritten(() => readPools(this.#writer.segments, ms))
+  }
+
+  /** Waits until all appended records are written or lost. */
+  async flush(): Promise<void> {
+    while (this.#writing !== undefined) await this.#writing
+  }
+
+  async close(): Promise<void> {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    await this.#waitBriefly(this.#close())
+  }
+
+  async #close(): Promise<void> {
+    await this.flush()
+    this.#retryPause?.cancel()
+    this.#syncTimer?.cancel()
+    await this.#syncing
+    try {
+      await this.#writer.close()
+    } catch (failure) {
+      const reason = messageOf(failure)
+      this.#deps.log.warn({ reason }, 'the last records of the journal may not be on the disk')
+    }
+  }
+
+  async #waitBriefly(awaited: Promise<void>): Promise<void> {
+    const timeout = deferred()
+    const timer = this.#deps.clock.after(WAIT_MS_MAX, () => timeout.resolve())
+    await Promise.race([awaited, timeout.promise])
+    timer.cancel()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  /** Waits for queued records, then reads. Only one read runs at a time, to limit memory. */
+  #readWhenWritten<T>(read: () => Promise<T>): Promise<T> {
+    return this.#reads.run(() => this.#waitBriefly(this.flush()).then(read))
+  }
+
+  #enqueue(record: AnyRecord): void {
+    if (this.#isClosed) return
+    const line = encodeLine(record)
+    this.#queue.push({ record, line })
+    this.#queueBytes += line.length
+    if (this.#gap !== undefined) return this.#dropQueue(this.#gap)
+    if (this.#queueBytes > QUEUE_BYTES_MAX)
+      this.#dropQueue(this.#startGap('records came faster than the disk could write them'))
+    this.#writing ??= this.#writeQueue()
+  }
+
+  /** Writes until the queue is empty or the disk fails. Never rejects. */
+  async #writeQueue(): Promise<void> {
+    await Promise.resolve() // records that are appended now are written together
+    for (;;) {
+      if (this.#gap === undefined && this.#queue.length > 0) await this.#writeBatch()
+      else if (this.#gap !== undefined && this.#retryPause === undefined) await this.#retry(this.#gap)
+      else break
+    }
+    this.#writing = undefined
+  }
+
+  async #writeBatch(): Promise<void> {
+    let batch: QueuedRecord[] = []
+    try {
+      const first = this.#queue[0] as QueuedRecord
+      if (this.#writer.needsNewSegment(first.line.length)) await this.#startSegment(first.record.index)
+      batch = this.#takeBatch()
+      if (batch.length === 0) return // the queue was dropped while the segment was started
+      const times = batch.map(({ record }) => record.at)
+      const bytes = Buffer.concat(batch.map(({ line }) => line))
+      await this.#writer.append(bytes, Math.min(...times), Math.max(...times))
+      this.#syncSoon()
+    } catch (failure) {
+      await this.#handleFailure(failure, batch)
+    }
+  }
+
+  /**
+   * Takes the records for one write from the queue, and updates the journal's copy of the
+   * pools.
+   */
+  #takeBatch(): QueuedRecord[] {
+    let bytes = 0
+    const bytesMax = Math.min(BATCH_BYTES_MAX, this.#writer.bytesLeft())
+    let count = 0
+    for (const { line } of this.#queue) {
+      if (count > 0 && bytes + line.length > bytesMax) break
+      bytes += line.length
+      count++
+    }
+    const batch = this.#queue.splice(0, count)
+    this.#queueBytes -= bytes
+    this.#applyToPools(batch)
+    return batch
+  }
+
+  #applyToPools(items: readonly QueuedRecord[]): void {
+    for (const { record } of items) {
+      this.#pools.apply(record)
+      this.#lastAt = record.at
+    }
+  }
+
+  async #startSegment(firstIndex: number): Promise<void> {
+    const at = this.#lastAt === 0 ? this.#wallMs() : this.#lastAt
+    await this.#writer.startSegment(firstIndex, at, this.#pools)
+  }
+
+  async #load(): Promise<void> {
+    const { log } = this.#deps
+    const directory = this.#directory
+    const loaded = await loadJournal(directory)
+    const { incompleteBytes, damagedLines, readError } = loaded
+    if (incompleteBytes > 0)
+      log.warn(
+        { directory, bytes: incompleteBytes },
+        'removed an incomplete last record of the journal',
+      )
+    if (damagedLines > 0)
+      log.warn({ directory, lines: damagedLines }, 'the journal has damaged records, which are skipped')
+    if (readError !== undefined)
+      log.warn(
+        { directory, reason: readError },
+        'the newest file of the journal cannot be read; starting a new file',
+      )
+    this.#isLoaded = true
+    this.#pools = this.#pools.appliedTo(loaded.pools) // adds the changes that are only in memory
+    this.#lastAt = Math.max(this.#lastAt, loaded.lastAt)
+    if (loaded.segments.length > 0)
+      this.#nextIndex = Math.max(this.#nextIndex, loaded.lastIndex + RESTART_SKIP)
+    await this.#writer.continueFrom(loaded)
+  }
+
+  /**
+   * Tries to write again, in a new segment. The snapshot at its start includes the changes of
+   * the lost records.
+   */
+  async #retry(gap: Gap): Promise<void> {
+    try {
+      if (!this.#isLoaded) await this.#load()
+      await this.#startSegment(this.#nextIndex++) // `++`: each segment needs its own name
+    } catch (failure) {
+      return await this.#handleFailure(failure, [])
+    }
+    const { lostCount: missing, reason } = gap
+    this.#gap = undefined
+    this.#deps.log.info({ directory: this.#directory, missing }, 'the journal can be written again')
+    if (missing > 0) this.append({ kind: 'agent', event: 'gap', missing, reason })
+  }
+
+  /** @param batch records that have left the queue, but could not be written */
+  async #handleFailure(failure: unknown, batch: readonly QueuedRecord[]): Promise<void> {
+    const gap = this.#startGap(messageOf(failure))
+    gap.lostCount += batch.length
+    this.#dropQueue(gap)
+    this.#retryPause?.cancel()
+    this.#retryPause = this.#deps.clock.after(RETRY_MS, () => {
+      this.#retryPause = undefined
+      if (!this.#isClosed) this.#writing ??= this.#writeQueue()
+    })
+    await this.#writer.abandon()
+  }
+
+  #startGap(reason: string): Gap {
+    if (this.#gap !== undefined) return this.#gap
+    this.#deps.log.warn(
+      { directory: this.#directory, reason },
+      'the journal cannot be written; new records are lost until it can be, and everything else works',
+    )
+    this.#gap = { lostCount: 0, reason }
+    return this.#gap
+  }
+
+  /** Drops the queued records, but applies them to `#pools` for the next snapshot. */
+  #dropQueue(gap: Gap): void {
+    this.#applyToPools(this.#queue)
+    gap.lostCount += this.#queue.length
+    this.#queue = []
+    this.#queueBytes = 0
+  }
+
+  #syncSoon(): void {
+    this.#syncTimer ??= this.#deps.clock.after(SYNC_MS, () => {
+      this.#syncTimer = undefined
+      this.#syncing = this.#writer.sync().catch(failure => this.#handleFailure(failure, []))
+    })
+  }
+
+  #wallMs(): number {
+    return Math.max(0, Math.round(this.#deps.clock.wallMs()))
+  }
+}

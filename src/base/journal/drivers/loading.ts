@@ -1,0 +1,94 @@
+import { makeDirectory, messageOf } from '../../tools/index.ts'
+import { decodeLine, readHead } from '../line.ts'
+import { Pools } from '../pools.ts'
+import { changesPools, firstSnapshot, replay } from './reading.ts'
+import { linesIn, listSegments, type Segment } from './segments.ts'
+
+interface NewestSegment {
+  /** The pools after the last record of the segment. */
+  readonly pools: Pools
+  /** Index of the last record, or a higher number if that index is unknown. */
+  readonly lastIndex: number
+  /** Time of the last record, or 0 if it is unknown. */
+  readonly lastAt: number
+  readonly snapshotBytes: number
+  readonly damagedLines: number
+  /** Size of an incomplete last line, for example after the agent was killed. */
+  readonly incompleteBytes: number
+  /** Set if the segment cannot be read, for example because of a bad sector. */
+  readonly readError?: string
+}
+
+export interface LoadedJournal extends NewestSegment {
+  readonly segments: readonly Segment[]
+}
+
+/** Number of indexes to skip after a segment that cannot be read. No segment has so many. */
+const UNREADABLE_SKIP = 1e9
+
+/**
+ * Reads the whole newest segment, but only the start of the others.
+ * @throws the system's error
+ */
+export async function loadJournal(directory: string): Promise<LoadedJournal> {
+  await makeDirectory(directory, 0o700)
+  const segments = await listSegments(directory)
+  for (const [i, segment] of segments.slice(0, -1).entries()) {
+    // The next segment's snapshot has the earliest and latest time in `segment`. If they are
+    // unknown, a query for any time must read `segment`.
+    const next = await firstSnapshot(segments[i + 1]?.path as string).catch(() => undefined)
+    if (next?.previous !== undefined) Object.assign(segment, next.previous)
+  }
+  const newest = await loadNewest(segments.at(-1))
+  return { ...newest, segments, pools: await completePools(newest.pools, segments) }
+}
+
+const EMPTY = { lastIndex: 0, lastAt: 0, snapshotBytes: 0, damagedLines: 0, incompleteBytes: 0 }
+
+async function loadNewest(segment: Segment | undefined): Promise<NewestSegment> {
+  if (segment === undefined) return { ...EMPTY, pools: new Pools({ isComplete: true }) }
+  try {
+    return await readNewest(segment)
+  } catch (failure) {
+    const lastIndex = segment.firstIndex + UNREADABLE_SKIP
+    return { ...EMPTY, lastIndex, pools: new Pools(), readError: messageOf(failure) }
+  }
+}
+
+async function readNewest(segment: Segment): Promise<NewestSegment> {
+  const pools = new Pools()
+  const result = { ...EMPTY, lastIndex: segment.firstIndex - 1 }
+  let [minAt, maxAt] = [Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY]
+  let completeBytes = 0
+  for await (const lines of linesIn(segment.path))
+    for (const { bytes, endOffset, isIncomplete } of lines) {
+      if (isIncomplete) continue
+      completeBytes = endOffset
+      const head = readHead(bytes)
+      if (head === undefined) {
+        result.damagedLines++
+        continue
+      }
+      const record = changesPools(head.kind) ? decodeLine(bytes) : undefined
+      if (record !== undefined) pools.apply(record)
+      if (head.kind === 'snapshot') result.snapshotBytes += bytes.length + 1 // with the newline
+      result.lastIndex = Math.max(result.lastIndex, head.index)
+      result.lastAt = head.at
+      minAt = Math.min(minAt, head.at)
+      maxAt = Math.max(maxAt, head.at)
+    }
+  const incompleteBytes = Math.max(0, segment.bytes - completeBytes)
+  Object.assign(segment, { bytes: completeBytes, minAt, maxAt })
+  return { ...result, pools, incompleteBytes }
+}
+
+/** Rebuilds the pools from older segments if the snapshot of the newest one is damaged. */
+async function completePools(newest: Pools, segments: readonly Segment[]): Promise<Pools> {
+  let pools = newest
+  for (let first = segments.length - 2; first >= 0 && !pools.isComplete; first--) {
+    pools = new Pools()
+    // Skips unreadable segments, because an incomplete result is better than none.
+    for (const { path } of segments.slice(first)) await replay(pools, path).catch(() => undefined)
+  }
+  return pools
+}

@@ -1,0 +1,135 @@
+import { hasCode } from '../../tools/index.ts'
+import { decodeLine, readHead } from '../line.ts'
+import { Pools } from '../pools.ts'
+import { type JournalPage, type JournalQuery, PageBuilder } from '../query.ts'
+import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
+import { linesIn, type Segment } from './segments.ts'
+
+/** The servers of all pools at an earlier time, as the journal tells them. */
+export interface PastPools {
+  readonly servers: readonly PoolServer[]
+  readonly agent: LastAgentEvent | undefined
+  /** False if servers can be missing, because records are damaged. */
+  readonly isComplete: boolean
+}
+
+/** Reads one page from as few segments as possible. Skips segments that cause an error. */
+export async function readPage(
+  segments: readonly Segment[],
+  query: JournalQuery,
+  onError: (path: string, failure: unknown) => void,
+): Promise<JournalPage> {
+  const builder = new PageBuilder(query)
+  const candidates = segments.filter((segment, i) =>
+    mayContain(segment, query, segments[i + 1]?.firstIndex),
+  )
+  for (const { path } of builder.keepsOldest ? candidates : candidates.reverse()) {
+    try {
+      await readInto(builder, path)
+    } catch (failure) {
+      if (!hasCode(failure, 'ENOENT')) onError(path, failure) // ENOENT: deleted meanwhile
+    }
+    if (builder.hasMore) break
+  }
+  return builder.build()
+}
+
+async function readInto(builder: PageBuilder, path: string): Promise<void> {
+  for await (const lines of linesIn(path)) {
+    for (const { bytes, isIncomplete } of lines) {
+      const head = readHead(bytes)
+      if (head !== undefined) builder.add(bytes, head)
+      else if (!isIncomplete) builder.damaged++ // the agent may still be writing an incomplete line
+    }
+    builder.dropExcess()
+  }
+}
+
+/** @param nextFirstIndex where the next segment starts. Default: there is none */
+function mayContain(
+  segment: Segment,
+  query: JournalQuery,
+  nextFirstIndex = Number.POSITIVE_INFINITY,
+): boolean {
+  const { after = -1, before = Number.POSITIVE_INFINITY } = query
+  const { sinceMs = Number.NEGATIVE_INFINITY, untilMs = Number.POSITIVE_INFINITY } = query
+  const matchesIndexes = segment.firstIndex < before && nextFirstIndex > after + 1
+  return matchesIndexes && segment.maxAt >= sinceMs && segment.minAt <= untilMs
+}
+
+/**
+ * Rebuilds the pools of the time `ms`. If the clock was set back and showed `ms` twice, the
+ * second time counts.
+ * @returns undefined if the journal has no records of that time
+ */
+export async function readPools(
+  currentSegments: readonly Segment[],
+  ms: number,
+): Promise<PastPools | undefined> {
+  const segments = [...currentSegments] // a copy: the journal can remove segments meanwhile
+  const last = segments.findLastIndex(({ minAt }) => minAt <= ms)
+  // If the snapshot of a segment is damaged, the pools are rebuilt from one segment earlier.
+  for (let first = last; first >= 0; first--) {
+    const pools = new Pools()
+    let segmentsRead = 0
+    for (let i = first; i <= last; i++)
+      if (await replayIfExists(pools, segments[i]?.path as string, i === last ? ms : undefined))
+        segmentsRead++
+    if (!pools.isComplete && first > 0) continue
+    if (segmentsRead === 0) return undefined
+    return { servers: pools.list(), agent: pools.lastAgentEvent, isComplete: pools.isComplete }
+  }
+  return undefined
+}
+
+async function replayIfExists(
+  pools: Pools,
+  path: string,
+  untilMs: number | undefined,
+): Promise<boolean> {
+  try {
+    await replay(pools, path, untilMs)
+    return true
+  } catch (failure) {
+    if (hasCode(failure, 'ENOENT')) return false
+    throw failure
+  }
+}
+
+/** Applies the records of a segment to `pools`, up to the time `untilMs`. */
+export async function replay(
+  pools: Pools,
+  path: string,
+  untilMs = Number.POSITIVE_INFINITY,
+): Promise<void> {
+  // Records with a time after `untilMs`. They are applied only if a record from before
+  // `untilMs` follows: the clock was set back after them, so they are older.
+  let pending: AnyRecord[] = []
+  for await (const lines of linesIn(path))
+    for (const { bytes } of lines) {
+      const head = readHead(bytes)
+      if (head === undefined || !changesPools(head.kind)) continue
+      const record = decodeLine(bytes)
+      if (record === undefined) continue
+      pending.push(record)
+      if (head.at > untilMs) continue
+      for (const pendingRecord of pending) pools.apply(pendingRecord)
+      pending = []
+    }
+}
+
+/** True for the kinds of records that `Pools` uses. */
+export function changesPools(kind: string): boolean {
+  return kind === 'snapshot' || kind === 'receipt' || kind === 'check' || kind === 'agent'
+}
+
+/** Reads part 1 of a segment's snapshot. Returns undefined if it is damaged. */
+export async function firstSnapshot(path: string): Promise<SnapshotRecord | undefined> {
+  for await (const lines of linesIn(path)) {
+    const bytes = lines[0]?.bytes
+    if (bytes === undefined) continue
+    const record = readHead(bytes)?.kind === 'snapshot' ? decodeLine(bytes) : undefined
+    return record?.kind === 'snapshot' ? record : undefined
+  }
+  return undefined
+}

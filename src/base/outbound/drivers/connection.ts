@@ -1,0 +1,163 @@
+/** Turns settings and a tool's variables into a way to reach a server. */
+import { isIP } from 'node:net'
+import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../tools/index.ts'
+import type { Secret } from './local-port.ts'
+import type { TlsFiles } from '../schema.ts'
+
+const FILE_BYTES_MAX = 2 ** 20
+
+/** One address of a server. */
+export interface Endpoint {
+  /** For people, such as `10.0.0.8:8500`. */
+  readonly name: string
+  readonly socket: { readonly host: string; readonly port: number } | { readonly socketPath: string }
+  readonly usesTls: boolean
+  /** The path before each request, behind a proxy. Empty, or like `/consul`. */
+  readonly prefix: string
+}
+
+/** Certificates and keys as PEM. */
+export interface Tls {
+  readonly ca?: string | undefined
+  readonly cert?: string | undefined
+  readonly key?: string | undefined
+  readonly serverName?: string | undefined
+  /** A variable of the tool has switched the check of the certificate off. */
+  readonly skipsVerify?: boolean | undefined
+}
+
+export interface Connection {
+  /** At least one. */
+  readonly endpoints: readonly Endpoint[]
+  readonly tls: Tls
+  /** With names in lower case. */
+  readonly headers: Readonly<Record<string, string>>
+  /** Set it if requests carry a token or a password. */
+  readonly secret?: Secret | undefined
+}
+
+/**
+ * Reads `host`, `host:port`, `tcp://…`, `http://…`, `https://…` or `unix:///path`.
+ * @param port for an address without a port. With `http://` and `https://`, 80 and 443 are used instead
+ * @param usesTls for an address without `http://` or `https://`
+ * @throws an error for the operator
+ */
+export function toEndpoint(address: string, port: number, usesTls: boolean): Endpoint {
+  const [, scheme = 'tcp', authority = '', path = ''] =
+    /^(?:(\w+):\/\/)?([^/]*)(\/[!-~]*)?$/.exec(address.trim()) ?? []
+  if (scheme === 'unix' && authority === '' && path !== '')
+    return { name: path, socket: { socketPath: path }, usesTls: false, prefix: '' }
+  const defaultPort = new Map([
+    ['tcp', port],
+    ['http', 80],
+    ['https', 443],
+  ]).get(scheme)
+  const isValid = defaultPort !== undefined && !/[@,]/.test(authority)
+  const socket = isValid ? parseHostPort(authority, defaultPort) : undefined
+  if (socket === undefined)
+    throw new Error(
+      `${quoteLine(address.replace(/[^/]*@/, '***@'))} is no address such as 10.0.0.8:${port} or https://example.org:${port}`,
+    )
+  const name = `${isIP(socket.host) === 6 ? `[${socket.host}]` : socket.host}:${socket.port}`
+  const prefix = path.replace(/\/+$/, '')
+  return { name, socket, usesTls: scheme === 'tcp' ? usesTls : scheme === 'https', prefix }
+}
+
+/** True if settings ask for TLS. Then an address without a scheme uses it. */
+export function asksForTls({ ca_file, cert_file, server_name }: TlsFiles): boolean {
+  return [ca_file, cert_file, server_name].some(value => value !== undefined)
+}
+
+/** @throws an error for the operator */
+export async function readTls({ ca_file, cert_file, key_file, server_name }: TlsFiles): Promise<Tls> {
+  const read = (path: string | undefined) => (path === undefined ? undefined : readSmallFile(path))
+  return {
+    ca: await read(ca_file),
+    cert: await read(cert_file),
+    key: await read(key_file),
+    serverName: server_name,
+  }
+}
+
+/**
+ * Returns the token in a file, or else `given`, without the white space around it.
+ * @throws an error for the operator, which does not show the token
+ */
+export async function readToken(path: string | undefined, given?: string): Promise<string | undefined> {
+  const token = (path === undefined ? given : await readSmallFile(path))?.trim()
+  if (path !== undefined && token === '') throw new Error(`${path} is empty`)
+  if (token !== undefined && /[^ -~]/.test(token))
+    throw new Error(`the token${path === undefined ? '' : ` in ${path}`} is not one line of ASCII`)
+  return token || undefined
+}
+
+/** Reads a truth value as Go does. @returns undefined if the variable is not set */
+export function readFlag(
+  env: Readonly<Record<string, string | undefined>>,
+  name: string,
+): boolean | undefined {
+  const value = env[name]
+  if (value === undefined) return undefined
+  if (/^(?:1|t|true)$/i.test(value)) return true
+  if (/^(?:0|f|false)$/i.test(value)) return false
+  throw new Error(`${name} must be true or false`)
+}
+
+export interface Login {
+  readonly user: string
+  readonly password: string
+}
+
+/** A password can have spaces, so only the end of its line is cut off. @throws an error for the operator */
+export async function readLogin(
+  given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
+): Promise<Login | undefined> {
+  const { user, password_file } = given
+  if (user === undefined || password_file === undefined) return undefined
+  const password = (await readSmallFile(password_file)).replace(/\r?\n$/, '')
+  if (password === '') throw new Error(`${password_file} is empty`)
+  return { user, password }
+}
+
+/** Reads a file of up to 1 MiB. @throws an error for the operator */
+export async function readSmallFile(path: string): Promise<string> {
+  try {
+    return await readRegularFile(path, FILE_BYTES_MAX)
+  } catch (failure) {
+    const problem = hasCode(failure, 'ENOENT') ? `${path} does not exist` : messageOf(failure)
+    throw new Error(problem, { cause: failure })
+  }
+}
+
+/** Returns the options for `node:tls` and `node:https`. */
+export function tlsOptionsOf({ tls }: Pick<Connection, 'tls'>) {
+  const { ca, cert, key, serverName: servername, skipsVerify } = tls
+  return { ca, cert, key, ...(servername && { servername }), rejectUnauthorized: skipsVerify !== true }
+}
+
+const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'refuses the connection',
+  ECONNRESET: 'has closed the connection',
+  EPIPE: 'has closed the connection',
+  ETIMEDOUT: 'does not answer',
+  EHOSTUNREACH: 'cannot be reached',
+  ENETUNREACH: 'cannot be reached',
+  ENOTFOUND: 'has no address in DNS',
+  EAI_AGAIN: 'has no address, because DNS does not answer',
+  ENOENT: 'does not exist',
+  EACCES: 'is closed to the user of the agent',
+  EPROTO: 'does not speak TLS, or refuses the client certificate',
+}
+
+/** Says what an error of a socket means. The text follows the address in a sentence. */
+export function networkProblem(failure: unknown): string {
+  const { code = '' } = failure as NodeJS.ErrnoException
+  if (code.startsWith('HPE_')) return 'answers no HTTP; it may want https://'
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+    return `has a certificate for another name (see server_name): ${quoteLine(messageOf(failure))}`
+  if (/SELF_SIGNED|UNABLE_TO_(VERIFY|GET_ISSUER)/.test(code))
+    return 'has a certificate of an unknown authority (see ca_file)'
+  if (/ALERT_(CERTIFICATE|BAD_CERT|UNKNOWN_CA)/.test(code))
+    return 'wants a client certificate that it trusts (see cert_file)'
+  return NETWORK_PROBLEMS[code] ?? `fails with ${quoteLine(messageOf(failure))}`
+}

@@ -1,0 +1,129 @@
+/** The client against servers that misbehave. */
+import { once } from 'node:events'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { expect, onTestFinished, test } from 'vitest'
+import * as z from 'zod'
+import { systemClock } from '../../tools/index.ts'
+import { readToken, toEndpoint } from './connection.ts'
+import { HttpClient } from './http-client.ts'
+
+const Names = z.array(z.string())
+const { signal } = new AbortController()
+
+async function serve(listener: RequestListener): Promise<string> {
+  const server = createServer(listener).listen(0, '127.0.0.1')
+  onTestFinished(() => {
+    server.closeAllConnections()
+    server.close()
+  })
+  await once(server, 'listening')
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+function clientOf(...addresses: string[]): HttpClient {
+  const endpoints = addresses.map(address => toEndpoint(address, 80, false))
+  return new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers: {} }))
+}
+
+const endless: RequestListener = (_, response) => {
+  const chunk = Buffer.alloc(2 ** 20, 'x')
+  const write = () => void response.write(chunk)
+  response.on('drain', write)
+  write()
+}
+
+test.each<[string, RequestListener, RegExp]>([
+  ['a page', (_, response) => response.end('<html>\n\x1b[31m'), /answers no JSON, but "<html>/],
+  ['other JSON', (_, response) => response.end('[1]'), /answers JSON of another form, at "0"$/],
+  [
+    'a million items',
+    (_, response) => response.end(`[${'0,'.repeat(1e6)}0]`),
+    /more than 50000 items$/,
+  ],
+  [
+    'an upgrade',
+    (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
+    /has closed the connection$/,
+  ],
+  ['an answer without an end', endless, /answers more than 32 MiB$/],
+  ['no HTTP', request => void request.socket.end('\x15\x03\x01'), /answers no HTTP/],
+  [
+    'half an answer',
+    (request, response) => response.write('["a",', () => request.socket.destroy()),
+    /has closed the connection$/,
+  ],
+  [
+    'status 500',
+    (_, response) => response.writeHead(500).end('No cluster leader\n'),
+    /answers 500: "No cluster leader"$/,
+  ],
+])(
+  '%s is one sentence, and the next request goes to the next address',
+  async (_, listener, problem) => {
+    const client = clientOf(await serve(listener), await serve((_, response) => response.end('["a"]')))
+    await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow(problem)
+    expect((await client.ask({ path: '/', signal }, Names)).value).toEqual(['a'])
+  },
+)
+
+test('silence on an open connection ends at the deadline, also in the middle of a stream', async () => {
+  const silent = clientOf(await serve(() => undefined))
+  await expect(silent.ask({ path: '/', signal, timeoutMs: 50 }, Names)).rejects.toThrow(
+    /has not answered within/,
+  )
+  const stream = clientOf(await serve((_, response) => response.write('["a"]\n["b')))
+  const read = async () => {
+    for await (const _ of stream.watch({ path: '/', signal, timeoutMs: 200 }, Names));
+  }
+  await expect(read()).rejects.toThrow(/has not answered within/)
+})
+
+test('a line without an end is refused', async () => {
+  const lines = clientOf(await serve(endless)).watch({ path: '/', signal, timeoutMs: 120_000 }, Names)
+  await expect(lines.next()).rejects.toThrow(/answers more than 32 MiB$/)
+})
+
+test('an address that refuses connections is skipped at once, and a redirect is not followed', async () => {
+  const address = await serve((_, response) => response.writeHead(307, { location: '/a' }).end())
+  await expect(clientOf('127.0.0.1:1', address).ask({ path: '/', signal }, Names)).rejects.toThrow(
+    `${address} answers 307`,
+  )
+})
+
+test('errors about an address or a token show no secret', async () => {
+  expect(() => toEndpoint('https://me:s3cret@example.org', 80, false)).toThrow(
+    /^"https:..\*\*\*@example.org" is no address/,
+  )
+  await expect(readToken(undefined, 's3cret\nx: y')).rejects.toThrow(
+    /^the token is not one line of ASCII$/,
+  )
+})
+
+test('an answer that repeats a token or a password is quoted without them', async () => {
+  const address = await serve(({ headers }, response) =>
+    response.writeHead(401).end(`${headers.authorization} ${String(headers['x-key'])} pass:word`),
+  )
+  const headers = { authorization: `Basic ${btoa('me:pass:word')}`, 'x-key': 'a-token' }
+  const endpoints = [toEndpoint(address, 80, false)]
+  const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
+  await expect(client.ask({ path: '/', signal }, Names)).rejects.toThrow('401: "Basic *** *** ***"')
+})
+
+test('a token that a good answer repeats can be hidden, and a request can have a lower limit', async () => {
+  const address = await serve(({ headers, url }, response) =>
+    response.end(JSON.stringify([url === '/' ? headers.authorization : 'x'.repeat(2 ** 21)])),
+  )
+  const connection = {
+    endpoints: [toEndpoint(address, 80, false)],
+    tls: {},
+    headers: { authorization: 'Bearer s3cret-token' },
+  }
+  const client = new HttpClient(systemClock, () => Promise.resolve(connection))
+  expect((await client.ask({ path: '/', signal, hidesSecrets: true }, Names)).value).toEqual([
+    'Bearer ***',
+  ])
+  await expect(client.ask({ path: '/long', signal, answerBytesMax: 2 ** 20 }, Names)).rejects.toThrow(
+    /more than 1 MiB$/,
+  )
+})

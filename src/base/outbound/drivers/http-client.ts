@@ -1,0 +1,322 @@
+/** HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for each answer. */
+import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
+import type { Socket } from 'node:net'
+import type * as z from 'zod'
+import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.ts'
+import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './connection.ts'
+import { localPortProblem } from './local-port.ts'
+
+/** Consul's answer for 5,000 instances has about 10 MiB. */
+const ANSWER_BYTES_MAX = 32 * 2 ** 20
+/** To check a million items would block the agent for many seconds. Swarm also lists tasks that have ended. */
+const ITEMS_MAX = 50_000
+const ERROR_BYTES_MAX = 16 * 2 ** 10
+/** A shorter one could be any word of an answer. */
+const SECRET_LENGTH_MIN = 6
+const HIDDEN = '***'
+/** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
+const READ_AHEAD_BYTES = 4 * 2 ** 20
+const ANSWER_MS_MAX = 10_000
+/** With dropped packets, the next address is tried after this time. */
+const CONNECT_MS_MAX = 3_000
+/** Finds a cut cable during a long poll, after about 15 s. */
+const KEEP_ALIVE_MS = 5_000
+
+export interface HttpRequest {
+  /** Default: `GET`. */
+  readonly method?: string
+  /** Begins with a slash. The caller encodes the names in it. */
+  readonly path: string
+  readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
+  /** Is sent as JSON. A `Buffer` is sent as it is. */
+  readonly body?: unknown
+  /** With names in lower case. */
+  readonly headers?: Readonly<Record<string, string>>
+  /** For the whole answer, also for a stream. Default: 10 s. */
+  readonly timeoutMs?: number
+  /** For `ask`. Default: 32 MiB. */
+  readonly answerBytesMax?: number
+  /** Takes the secrets of the request also out of a good answer. Set it if people see words from that answer. */
+  readonly hidesSecrets?: boolean
+  readonly signal: AbortSignal
+}
+
+export interface HttpAnswer<T> {
+  readonly value: T
+  readonly text: string
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+}
+
+/** The server has answered with a status of 300 or more. Redirects are not followed, because of the token. */
+export class StatusError extends Error {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  /** The first bytes of the body. They can repeat a secret, so they are private. */
+  readonly #body: string
+  readonly #secrets: readonly string[]
+
+  constructor(endpoint: string, answer: IncomingMessage, body: string, secrets: readonly string[]) {
+    const status = answer.statusCode ?? 0
+    const words = quoteLine(messageIn(withoutSecrets(body, secrets)))
+    super(`${endpoint} answers ${status}${words === undefined ? '' : `: ${words}`}`)
+    this.status = status
+    this.headers = answer.headers
+    this.#body = body
+    this.#secrets = secrets
+  }
+
+  /**
+   * Searches the body as the server has sent it, because a short token can also be a part of a name.
+   * @returns the first group of the pattern, or else the match. `***` if that is a secret
+   */
+  find(pattern: RegExp): string | undefined {
+    const [match, found = match] = pattern.exec(this.#body) ?? []
+    return found !== undefined && this.#secrets.includes(found) ? HIDDEN : found
+  }
+}
+
+/**
+ * A client for one registry or log server. After a failure of the network, garbage, or a status of 500 or more, the next
+ * request goes to the next address. Each message of an error is a part of a sentence for the operator.
+ */
+export class HttpClient {
+  readonly #clock: Clock
+  readonly #connect: () => Promise<Connection>
+  #turn = 0
+
+  /** @param connect is called for each request, so that it can read a new token or certificate */
+  constructor(clock: Clock, connect: () => Promise<Connection>) {
+    this.#clock = clock
+    this.#connect = connect
+  }
+
+  /** Sends a request, and checks its JSON. An empty body is `undefined`. @throws StatusError, or an Error */
+  async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpAnswer<T>> {
+    using exchange = await this.#open(request)
+    try {
+      const { answer, endpoint, connection } = exchange
+      const { answerBytesMax = ANSWER_BYTES_MAX, hidesSecrets = false } = request
+      const read = await readUpTo(answer, answerBytesMax)
+      if (!read.isWhole) throw tooLong(endpoint, answerBytesMax)
+      const text = hidesSecrets ? withoutSecrets(read.text, secretsOf(connection)) : read.text
+      return {
+        value: parse(text, schema, endpoint),
+        text,
+        status: answer.statusCode ?? 0,
+        headers: answer.headers,
+      }
+    } catch (failure) {
+      throw exchange.failed(failure)
+    }
+  }
+
+  /** Like `ask`, for an answer with one JSON document in each line. Yields all documents that have come together. */
+  async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
+    using exchange = await this.#open(request)
+    try {
+      const { answer, endpoint } = exchange
+      const parseAll = (lines: string[]) =>
+        lines.filter(line => line.trim() !== '').map(line => parse(line, schema, endpoint))
+      let rest = ''
+      for await (const chunk of answer.setEncoding('utf8') as AsyncIterable<string>) {
+        const lines = chunk.split('\n')
+        lines[0] = rest + lines[0]
+        rest = lines.pop() ?? ''
+        if (rest.length > ANSWER_BYTES_MAX) throw tooLong(endpoint)
+        if (lines.length > 0) yield parseAll(lines)
+      }
+      if (rest.trim() !== '') yield parseAll([rest])
+    } catch (failure) {
+      throw exchange.failed(failure)
+    }
+  }
+
+  /** Sends the next request to the next address. Call it after an error inside a good answer. */
+  useNextAddress(): void {
+    this.#turn++
+  }
+
+  /** An address that takes no connection has got nothing. So the others are tried at once. */
+  async #open(request: HttpRequest) {
+    const connection = await this.#connect()
+    for (let left = connection.endpoints.length; ; left--) {
+      try {
+        return await this.#exchange(connection, request)
+      } catch (failure) {
+        if (left <= 1 || !(failure instanceof NotConnectedError)) throw failure
+      }
+    }
+  }
+
+  async #exchange(connection: Connection, request: HttpRequest) {
+    const { signal, timeoutMs = ANSWER_MS_MAX } = request
+    signal.throwIfAborted()
+    const turn = this.#turn
+    const target = connection.endpoints[turn % connection.endpoints.length] as Endpoint
+    const endpoint = target.name
+    const { sent, content } = await prepare(target, connection, request)
+    let isConnected = false
+    let lateMs: number | undefined
+    const giveUpAfter = (ms: number) =>
+      this.#clock.after(ms, () => {
+        lateMs = ms
+        sent.destroy()
+      })
+    const [connecting, answering] = [giveUpAfter(CONNECT_MS_MAX), giveUpAfter(timeoutMs)]
+    const abort = () => void sent.destroy()
+    const close = () => {
+      connecting.cancel()
+      answering.cancel()
+      signal.removeEventListener('abort', abort)
+      sent.destroy()
+    }
+    const failed = (failure: unknown): unknown => {
+      if (signal.aborted) return signal.reason
+      if (failure instanceof StatusError && failure.status < 500) return failure
+      if (this.#turn === turn) this.#turn++
+      if ([StatusError, GarbageError, NotConnectedError].some(Kind => failure instanceof Kind))
+        return failure
+      const problem =
+        lateMs === undefined ? networkProblem(failure) : `has not answered within ${formatAge(lateMs)}`
+      const Kind = isConnected ? Error : NotConnectedError
+      return new Kind(`${endpoint} ${problem}`, { cause: failure })
+    }
+    signal.addEventListener('abort', abort)
+    if (signal.aborted) abort()
+    const onConnect = async (socket: Socket) => {
+      connecting.cancel()
+      socket.setKeepAlive(true, KEEP_ALIVE_MS)
+      const { secret, tls } = connection
+      const isProven = 'socketPath' in target.socket || (target.usesTls && tls.skipsVerify !== true)
+      const problem =
+        secret === undefined || isProven ? undefined : await localPortProblem(socket, secret)
+      if (problem !== undefined) throw new NotConnectedError(`${endpoint} ${problem}`)
+      isConnected = true
+      sent.end(content)
+    }
+    sent.once('socket', socket =>
+      socket.once(
+        'connect',
+        () => void onConnect(socket).catch((failure: Error) => sent.destroy(failure)),
+      ),
+    )
+    try {
+      const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+        sent.on('error', reject).once('response', resolve)
+        // After the status 101, Node only closes the request.
+        sent.once('close', () => reject(Object.assign(new Error('closed'), { code: 'ECONNRESET' })))
+      })
+      answer.on('error', () => undefined) // the reader gets the error, too
+      const { statusCode = 0 } = answer
+      if (statusCode >= 300) {
+        const { text } = await readUpTo(answer, ERROR_BYTES_MAX)
+        throw new StatusError(endpoint, answer, text, secretsOf(connection))
+      }
+      return { answer, endpoint, connection, failed, [Symbol.dispose]: close }
+    } catch (failure) {
+      close()
+      throw failed(failure)
+    }
+  }
+}
+
+class NotConnectedError extends Error {}
+class GarbageError extends Error {}
+
+/** Begins to connect. Nothing is written before `sent.end`. */
+async function prepare(endpoint: Endpoint, connection: Connection, request: HttpRequest) {
+  const { method = 'GET', path, query = {}, body } = request
+  const parameters = new URLSearchParams(
+    Object.entries(query).flatMap(([key, values]) =>
+      [values ?? []].flat().map((value): [string, string] => [key, String(value)]),
+    ),
+  ).toString()
+  const content = body === undefined || Buffer.isBuffer(body) ? body : JSON.stringify(body)
+  const options = {
+    ...endpoint.socket,
+    method,
+    path: `${endpoint.prefix}${path}${parameters === '' ? '' : '?'}${parameters}`,
+    headers: {
+      ...(content !== undefined && { 'content-type': 'application/json' }),
+      ...connection.headers,
+      ...request.headers,
+    },
+    agent: false,
+    highWaterMark: READ_AHEAD_BYTES,
+  }
+  if (!endpoint.usesTls) return { sent: plainRequest(options), content }
+  const https = await import('node:https')
+  try {
+    return { sent: https.request({ ...options, ...tlsOptionsOf(connection) }), content }
+  } catch (failure) {
+    throw new Error(`the files for TLS cannot be used: ${messageOf(failure)}`, { cause: failure })
+  }
+}
+
+async function readUpTo(answer: IncomingMessage, bytesMax: number) {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of answer as AsyncIterable<Buffer>) {
+    bytes += chunk.length
+    if (bytes > bytesMax) return { text: chunks[0]?.toString() ?? '', isWhole: false }
+    chunks.push(chunk)
+  }
+  return { text: Buffer.concat(chunks).toString(), isWhole: true }
+}
+
+function tooLong(endpoint: string, bytesMax = ANSWER_BYTES_MAX): Error {
+  return new GarbageError(`${endpoint} answers more than ${bytesMax / 2 ** 20} MiB`)
+}
+
+function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
+  let json: unknown
+  try {
+    json = text.trim() === '' ? undefined : JSON.parse(text)
+  } catch {
+    throw new GarbageError(`${endpoint} answers no JSON, but ${quoteLine(text.slice(0, 200))}`)
+  }
+  if (itemsIn(json) > ITEMS_MAX)
+    throw new GarbageError(`${endpoint} answers more than ${ITEMS_MAX} items`)
+  const parsed = schema.safeParse(json)
+  if (parsed.success) return parsed.data
+  const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
+  throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
+}
+
+/** Returns the length of the longest list in the first levels. */
+function itemsIn(json: unknown, levels = 3): number {
+  if (Array.isArray(json)) return json.length
+  if (typeof json !== 'object' || json === null || levels === 0) return 0
+  const values = Object.values(json)
+  return values.reduce<number>((max, value) => Math.max(max, itemsIn(value, levels - 1)), values.length)
+}
+
+/** Kubernetes, Docker, etcd and Elasticsearch put their words into JSON. */
+function messageIn(body: string): string {
+  try {
+    const { message, error } = JSON.parse(body) as { message?: unknown; error?: { reason?: unknown } }
+    return [message, error, error?.reason].find(words => typeof words === 'string') ?? body
+  } catch {
+    return body
+  }
+}
+
+/** Some servers repeat a wrong token or password in their answer, and `muster status` shows that answer to others. */
+function withoutSecrets(text: string, secrets: readonly string[]): string {
+  return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
+}
+
+function secretsOf({ headers }: Connection): string[] {
+  const secrets = Object.values(headers).flatMap(value => {
+    const [, scheme, secret = value] = /^(Basic|Bearer|ApiKey) (.*)/.exec(value) ?? []
+    if (scheme === undefined || scheme === 'Bearer') return [secret]
+    return [
+      secret,
+      Buffer.from(secret, 'base64')
+        .toString()
+        .replace(/^[^:]*:/, ''),
+    ]
+  })
+  return secrets.filter(secret => secret.length >= SECRET_LENGTH_MIN)
+}

@@ -1,0 +1,52 @@
+/** Each user of a host can take a free port. So without TLS, a secret goes only to a user who is meant to have it. */
+import { stat } from 'node:fs/promises'
+import type { Socket } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import { canonicalIp, findAccount, listenersBehind } from '../../tools/index.ts'
+
+/** Says who may get a token or a password on this host, besides root and the agent's user. */
+export interface Secret {
+  /** The users as whom packages run the server. */
+  readonly users: readonly string[]
+  /** Its owner can read the secret anyway. Undefined: the secret is in a variable or a kubeconfig. */
+  readonly file: string | undefined
+}
+
+/** A lookup starts two processes, and blocks the agent meanwhile. */
+const namesByUid = new Map<number, string | undefined>()
+
+/**
+ * Says why the far end of a connected socket must not get a secret. The text follows the address in a sentence.
+ * @returns undefined if it may, or if it is on another host
+ */
+export async function localPortProblem(socket: Socket, secret: Secret): Promise<string | undefined> {
+  const { remoteAddress: ip, remotePort: port, localAddress, localPort } = socket
+  if (ip === undefined || port === undefined || localPort === undefined)
+    return 'has closed the connection'
+  if (!mayBeThisHost(ip, localAddress ?? ip)) return undefined
+  for (const uid of await listenersBehind({ ip, port }, localPort)) {
+    if (uid === 'unknown') return 'has stopped listening'
+    if (uid === 0 || uid === process.geteuid?.() || uid === (await ownerOf(secret.file))) continue
+    if (!namesByUid.has(uid)) namesByUid.set(uid, findAccount(String(uid))?.name)
+    const user = namesByUid.get(uid) ?? String(uid)
+    if (secret.users.includes(user)) continue
+    const file = secret.file ?? 'a token_file or password_file'
+    return `belongs to the user ${user}, so it gets no token or password. If you trust that user, make that user the owner of ${file}, or use TLS with a certificate that is checked`
+  }
+  return undefined
+}
+
+function mayBeThisHost(farIp: string, nearIp: string): boolean {
+  const plain = (ip: string) => canonicalIp(ip.replace(/%.*/, '')) ?? ip
+  const [far, near] = [plain(farIp), plain(nearIp)]
+  if (far === near || /^127\.|^::1$/.test(far)) return true
+  const own = Object.values(networkInterfaces()).flatMap((all = []) =>
+    all.map(({ address }) => plain(address)),
+  )
+  // The list leaves out links without a carrier. A connection from such a link cannot have left this host.
+  return own.includes(far) || !own.includes(near)
+}
+
+async function ownerOf(file: string | undefined): Promise<number | undefined> {
+  return file === undefined ? undefined : (await stat(file).catch(() => undefined))?.uid
+}

@@ -1,0 +1,42 @@
+/** The settings that connections to registries and to log servers share. */
+import type * as z from 'zod'
+import { conflict, line, path } from '../tools/schema.ts'
+
+export const tlsFiles = {
+  ca_file: path
+    .optional()
+    .describe("The authority that has signed its certificate. Default: Node's list."),
+  cert_file: path.optional().describe('A client certificate.'),
+  key_file: path.optional().describe('The key of the client certificate.'),
+  server_name: line
+    .min(1, 'must not be empty')
+    .optional()
+    .describe('The name in its certificate. Default: the host of the address.'),
+}
+
+export type TlsFiles = Readonly<z.output<z.ZodObject<typeof tlsFiles>>>
+
+export const login = {
+  user: line.min(1, 'must not be empty').optional().describe('The user as whom Muster logs in.'),
+  password_file: path
+    .optional()
+    .describe("A file with the user's password. It is read each time that the password is sent."),
+}
+
+export const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
+
+/** Each setting is useless without the one beside it. */
+const NEEDS = {
+  user: 'password_file',
+  password_file: 'user',
+  cert_file: 'key_file',
+  key_file: 'cert_file',
+  token_header: 'token_file',
+}
+
+/** Returns an issue for each setting of a connection that lacks its other half. */
+export function missingHalves(given: Readonly<Record<string, unknown>>) {
+  return Object.entries(NEEDS)
+    .filter(([key, other]) => given[key] !== undefined && given[other] === undefined)
+    .map(([key, other]) => conflict([key], `needs ${other}`))
+}

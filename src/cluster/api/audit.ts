@@ -1,0 +1,87 @@
+import type { Clock, Timer } from '../../base/tools/index.ts'
+import type { ErrorAnswer } from './answers/index.ts'
+import type { RawAnswer } from './endpoints.ts'
+import type { Audit } from './route.ts'
+
+/** A `command` record of the journal. */
+export interface AuditRecord {
+  readonly actor: string
+  readonly command: string
+  readonly outcome: string
+  readonly refusal?: string
+}
+
+const MINUTE_MS = 60_000
+const FORBIDDEN_PER_MINUTE_MAX = 10
+const COMMAND_CHARACTERS_MAX = 200
+const REFUSAL_CHARACTERS_MAX = 300
+
+/** Returns the record of an action that came with a key. Its command is like `restart web --on web-2`. */
+export function auditRecord(
+  { command: [verb, flag] }: Audit,
+  actor: string,
+  query: URLSearchParams,
+  { status, body }: RawAnswer,
+): AuditRecord {
+  const node = query.get('node')
+  const subject = query.get('server') ?? query.get('service') ?? query.get('to')
+  const words = [verb, subject, flag, node && `--on ${node}`]
+  const command = words
+    .filter(Boolean)
+    .join(' ')
+    .replaceAll(/\p{C}/gu, '')
+    .slice(0, COMMAND_CHARACTERS_MAX)
+  if (status === 200) return { actor, command, outcome: 'begun' }
+  const refusal = String((body as ErrorAnswer | null)?.error).slice(0, REFUSAL_CHARACTERS_MAX)
+  return { actor, command, outcome: `refused: ${refusal}`, refusal }
+}
+
+/** With the status 400 or 503, no handler has run. */
+export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAnswer): boolean {
+  return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
+}
+
+/** Records refused requests, but so few that they cannot push the real history out of the journal. */
+export class Refusals implements Disposable {
+  readonly #clock: Clock
+  readonly #record: (record: AuditRecord) => void
+  #timer: Timer | undefined
+  #withoutKey = 0
+  #forbidden = 0
+
+  constructor(clock: Clock, record: (record: AuditRecord) => void) {
+    this.#clock = clock
+    this.#record = record
+  }
+
+  /** Counts a request without a valid key. Their number is recorded at the end of the minute. */
+  count(): void {
+    this.#withoutKey++
+    this.#startMinute()
+  }
+
+  /** Records an action that its key does not allow. After too many, only counts it. */
+  recordForbidden(record: AuditRecord): void {
+    if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.count()
+    this.#record(record)
+    this.#startMinute()
+  }
+
+  [Symbol.dispose](): void {
+    this.#endMinute()
+  }
+
+  #startMinute(): void {
+    this.#timer ??= this.#clock.after(MINUTE_MS, () => this.#endMinute())
+  }
+
+  #endMinute(): void {
+    // The number is in the outcome, so that the page folds these records into one line.
+    const record = { actor: 'unknown', command: 'requests without a valid key' }
+    if (this.#withoutKey > 0) this.#record({ ...record, outcome: `${this.#withoutKey} refused` })
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#withoutKey = 0
+    this.#forbidden = 0
+  }
+}

@@ -1,0 +1,163 @@
+import { chmod, rm } from 'node:fs/promises'
+import { createServer, type ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
+import { hostname } from 'node:os'
+import { type Address, type Clock, messageOf, Scope, type Timer } from '../../../base/tools/index.ts'
+import { isFromOtherSite, isOwnHost, keyAccess } from '../access.ts'
+import { isProgramRole } from '../answers/constants.ts'
+import type { KeyReport, Login } from '../answers/index.ts'
+import { type AuditRecord, auditRecord, isRecordedByHandler, Refusals } from '../audit.ts'
+import { type Received, respond } from '../respond.ts'
+import { routeOf, ROUTES } from '../routes.ts'
+import type { Keys } from './keys.ts'
+import { type Page, readPage, sendPage } from './page.ts'
+import { send, sendError } from './send.ts'
+import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
+import { Streams } from './streams.ts'
+
+interface KeyedApiDeps extends ApiDeps {
+  readonly clock: Clock
+  readonly keys: Keys
+  /** Writes to the journal. */
+  readonly record: (record: AuditRecord) => void
+}
+
+/** Limits for connections that have shown no valid key. A new one pushes out the oldest. */
+const STRANGERS_MAX = 128
+const STRANGER_MS_MAX = 5_000
+const NO_KEY = 'the key is missing, expired or revoked; for a new one, run: muster dashboard'
+const NO_CODE = 'this link was used already, is too old, or is for another host; run: muster dashboard'
+
+/** Serves the page to everybody, and the API to those who have a key. It can have several addresses. */
+export class KeyedApi implements AsyncDisposable {
+  readonly #deps: KeyedApiDeps
+  readonly #servers = new Scope()
+  readonly #streams = new Streams()
+  readonly #refusals: Refusals
+  readonly #strangers = new Map<Socket, Timer>()
+  #page: Promise<Page> | undefined
+
+  constructor(deps: KeyedApiDeps) {
+    this.#deps = deps
+    this.#refusals = new Refusals(deps.clock, deps.record)
+  }
+
+  /** @throws the system's error */
+  async listen({ ip, port }: Address): Promise<void> {
+    await this.#serve({ host: ip, port }, ['localhost', hostname().toLowerCase()])
+  }
+
+  /**
+   * Listens on a unix socket for HAProxy's workers. Every user may connect, as on loopback.
+   * @param host the name under which HAProxy serves the page. @throws the system's error
+   */
+  async listenForProxy(path: string, host: string): Promise<void> {
+    await rm(path, { force: true })
+    await this.#serve({ path }, [host])
+    await chmod(path, 0o666)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#streams[Symbol.asyncDispose]()
+    await this.#servers[Symbol.asyncDispose]()
+    this.#refusals[Symbol.dispose]()
+  }
+
+  async #serve(where: Parameters<typeof listen>[1], hostNames: readonly string[]): Promise<void> {
+    const server = createServer(HTTP_LIMITS)
+    server.on('connection', (socket: Socket) => this.#addStranger(socket))
+    const closing = handleRequests(server, this.#deps.log, (request, response) =>
+      this.#answer(request, response, hostNames),
+    )
+    await listen(server, where)
+    this.#servers.use(closing)
+  }
+
+  async #answer(request: Received, response: ServerResponse, hostNames: readonly string[]) {
+    const { keys } = this.#deps
+    const { headers, socket } = response.req
+    const endpoint = `${request.method} ${request.path}`
+    const secret = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
+    const key = keys.find(secret)
+    response.setHeader('cache-control', 'no-store').setHeader('x-content-type-options', 'nosniff')
+    if (key === undefined) response.setHeader('connection', 'close')
+    else this.#removeStranger(socket)
+
+    // A program is no browser, and knows this host by any name.
+    if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
+      const advice = `use an address, or ${hostNames.join(' or ')}`
+      return this.#refuse(response, 403, `the Host header names another machine; ${advice}`)
+    }
+    // The page has no data, and a link to it may be on any site.
+    if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)
+    if (isFromOtherSite(headers)) return this.#refuse(response, 403, 'other sites may not ask')
+    if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
+    if (key === undefined) return this.#refuse(response, 401, NO_KEY)
+    await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
+  }
+
+  /** Answers in the name of the key's user, and takes care that an action is in the journal. */
+  async #answerWithKey(
+    request: Received,
+    response: ServerResponse,
+    key: KeyReport,
+    isKeyValid: () => boolean,
+  ) {
+    const { log, record } = this.#deps
+    const backend = this.#deps.backend()
+    const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
+    const audit = routeOf(`${request.method} ${request.path}`)?.audit
+    const query = new URLSearchParams(request.query)
+    const access = keyAccess(request, key.role)
+    if ('refusal' in access) {
+      if (audit) this.#refusals.recordForbidden(auditRecord(audit, actor, query, access.refusal))
+      return send(response, access.refusal)
+    }
+    query.set('user', actor)
+    const answer = await respond(access.route, { ...request, query }, backend, log)
+    const isForThisNode = (query.get('node') || backend?.node) === backend?.node
+    if (audit && !(isForThisNode && isRecordedByHandler(audit, answer)))
+      record(auditRecord(audit, actor, query, answer))
+    this.#streams.send(response, answer, access.route, isKeyValid)
+  }
+
+  async #logIn(response: ServerResponse, code: string): Promise<void> {
+    const key = await this.#deps.keys.exchange(code)
+    if (key === undefined) return this.#refuse(response, 401, NO_CODE)
+    const { secret, user, role, untilMs } = key
+    const body: Login = { key: secret, user, role, untilMs }
+    send(response, { status: 200, body }, ROUTES['POST /v1/login'])
+  }
+
+  async #sendPage(response: ServerResponse): Promise<void> {
+    try {
+      sendPage(response, await (this.#page ??= readPage()))
+    } catch (failure) {
+      this.#page = undefined
+      this.#deps.log.debug({ reason: messageOf(failure) }, 'cannot read the page')
+      sendError(response, 500, 'the agent cannot read the file dist/page.html.br of its package')
+    }
+  }
+
+  #refuse(response: ServerResponse, status: 401 | 403, error: string): void {
+    this.#refusals.count()
+    if (status === 401) response.setHeader('www-authenticate', 'Bearer')
+    sendError(response, status, error)
+  }
+
+  #addStranger(socket: Socket): void {
+    const [oldest] = this.#strangers.keys()
+    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX) {
+      oldest.destroy()
+      this.#removeStranger(oldest)
+    }
+    const timer = this.#deps.clock.after(STRANGER_MS_MAX, () => socket.destroy())
+    this.#strangers.set(socket, timer)
+    socket.once('close', () => this.#removeStranger(socket))
+  }
+
+  #removeStranger(socket: Socket): void {
+    this.#strangers.get(socket)?.cancel()
+    this.#strangers.delete(socket)
+  }
+}

@@ -1,0 +1,66 @@
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, test } from 'vitest'
+import { silentLog, systemClock } from '../../../base/tools/index.ts'
+import { Keys } from './keys.ts'
+
+let path = ''
+let nowMs = 0
+beforeEach(() => {
+  path = join(mkdtempSync(join(tmpdir(), 'muster-keys-')), 'keys.json')
+  nowMs = 0
+})
+afterEach(() => rmSync(join(path, '..'), { recursive: true }))
+
+async function load(): Promise<Keys> {
+  const keys = new Keys(path, { clock: { ...systemClock, wallMs: () => nowMs }, log: silentLog })
+  await keys.load()
+  return keys
+}
+
+test("a link lasts 10 minutes, a viewer's key 30 days, and the key for metrics for ever", async () => {
+  const first = await load()
+  const [early, late] = [await first.add('viewer', 'anna'), await first.add('viewer', 'anna')]
+  const metrics = await first.add('metrics', 'anna')
+  const keys = await load() // the next agent
+  nowMs = 599_999
+  const { secret = '' } = (await keys.exchange(early.secret)) ?? {}
+  expect(await (await load()).exchange(early.secret)).toBeUndefined()
+  nowMs = 600_000
+  expect(await keys.exchange(late.secret)).toBeUndefined()
+  nowMs = 30 * 86_400_000
+  expect(keys.find(secret)).toMatchObject({ role: 'viewer' })
+  nowMs += 600_000
+  expect(keys.find(secret)).toBeUndefined()
+  expect(keys.find(metrics.secret)).toMatchObject({ role: 'metrics' })
+})
+
+test('many links push out the oldest links, but no key', async () => {
+  const keys = await load()
+  const metrics = await keys.add('metrics', 'anna')
+  const [oldest] = await Promise.all(Array.from({ length: 101 }, () => keys.add('operator', 'anna')))
+  expect(keys.list()).toHaveLength(101)
+  expect(await keys.exchange(oldest?.secret ?? '')).toBeUndefined()
+  expect(keys.find(metrics.secret)).toBeDefined()
+})
+
+test('if the file cannot be written, new keys work, and a revoked one does not come back', async () => {
+  const keys = await load()
+  const { secret } = await keys.add('metrics', 'bob')
+  const full = `${path}.${process.pid}.tmp` // each write fails, because its temporary file is a folder
+  mkdirSync(full)
+  expect(await keys.exchange((await keys.add('operator', 'anna')).secret)).toBeDefined()
+  expect(keys.isSaved).toBe(false)
+  expect((await load()).find(secret)).toBeDefined()
+  await keys.revoke('bob')
+  expect((await load()).find(secret)).toBeUndefined()
+})
+
+test.each(['', '{}', 'null', '[null,1,{"hash":"","kind":"key","role":"operator","user":"x"}]'])(
+  'the damaged file %j has no keys',
+  async content => {
+    writeFileSync(path, content)
+    expect((await load()).list()).toEqual([])
+  },
+)

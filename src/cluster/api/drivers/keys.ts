@@ -1,0 +1,141 @@
+import { createHash, randomBytes } from 'node:crypto'
+import * as z from 'zod'
+import { type Clock, type Log, messageOf, StateFile } from '../../../base/tools/index.ts'
+import { isProgramRole, ROLES } from '../answers/constants.ts'
+import type { KeyReport, Role } from '../answers/index.ts'
+
+/** An entry of the file. */
+type StoredKey = Omit<KeyReport, 'id'> & { readonly hash: string }
+export type KeyWithSecret = KeyReport & { readonly secret: string }
+
+const HOUR_MS = 3_600_000
+const CODE_MS = 10 * 60_000
+const KEY_MS = {
+  operator: 8 * HOUR_MS,
+  viewer: 30 * 24 * HOUR_MS,
+  metrics: undefined,
+  traefik: undefined,
+}
+/** The limit is for each kind and role, so that many links cannot push out the key of Prometheus. */
+const KEYS_MAX = 100
+
+/** Only the key of a program has no end. */
+const StoredKey = z
+  .object({
+    hash: z.string(),
+    kind: z.enum(['code', 'key']),
+    role: z.enum(ROLES),
+    user: z.string(),
+    untilMs: z.number().optional(),
+  })
+  .refine(({ role, untilMs }) => isProgramRole(role) === (untilMs === undefined))
+/** A damaged entry does not spoil the others. */
+const StoredKeys = z
+  .array(z.unknown())
+  .transform(entries => entries.flatMap(entry => StoredKey.safeParse(entry).data ?? []))
+
+/** The keys of this host, and the codes of its links. Only their hashes are kept. */
+export class Keys {
+  readonly #file: StateFile<readonly StoredKey[]>
+  readonly #clock: Clock
+  readonly #log: Log
+  #keys: readonly StoredKey[] = []
+  #inFile: readonly StoredKey[] = []
+
+  constructor(path: string, { clock, log }: { readonly clock: Clock; readonly log: Log }) {
+    this.#file = new StateFile(path, StoredKeys)
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /** False after a failed write. Then new keys end with this agent. */
+  get isSaved(): boolean {
+    return this.#keys === this.#inFile
+  }
+
+  /** Reads the keys of earlier agents. Never throws: a damaged file has no keys. */
+  async load(): Promise<void> {
+    try {
+      this.#keys = (await this.#file.read()) ?? []
+    } catch (failure) {
+      const text = 'cannot read the keys of the dashboard; for new ones, run: muster dashboard'
+      this.#log.warn({ reason: messageOf(failure) }, text)
+    }
+    this.#inFile = this.#keys
+  }
+
+  /** Makes the code for a link. For a program, makes the key itself. */
+  add(role: Role, user: string): Promise<KeyWithSecret> {
+    return this.#add(isProgramRole(role) ? 'key' : 'code', role, user)
+  }
+
+  /** Exchanges a code for a key, once. @returns undefined if the code is not valid */
+  async exchange(code: string): Promise<KeyWithSecret | undefined> {
+    const found = this.#find('code', code)
+    if (found === undefined) return undefined
+    this.#keys = this.#keys.filter(key => key !== found) // before any wait, or two could use it
+    return await this.#add('key', found.role, found.user)
+  }
+
+  /** @returns undefined if the key is unknown, expired or revoked */
+  find(secret: string): KeyReport | undefined {
+    const found = this.#find('key', secret)
+    return found && reportOf(found)
+  }
+
+  list(): KeyReport[] {
+    return this.#valid(this.#keys).map(reportOf)
+  }
+
+  /** @param which an id, a user, or `all`. @returns the revoked keys and codes */
+  async revoke(which: string): Promise<KeyReport[]> {
+    const matches = ({ id, user }: KeyReport) => [id, user, 'all'].includes(which)
+    const revoked = this.list().filter(matches)
+    await this.#replace(this.#keys.filter(key => !matches(reportOf(key))))
+    return revoked
+  }
+
+  /** Compares hashes, so the duration of the search tells nothing about a secret. */
+  #find(kind: KeyReport['kind'], secret: string): StoredKey | undefined {
+    const hash = hashOf(secret)
+    return this.#valid(this.#keys).find(key => key.hash === hash && key.kind === kind)
+  }
+
+  #valid(keys: readonly StoredKey[]): StoredKey[] {
+    const nowMs = this.#clock.wallMs()
+    return keys.filter(({ untilMs = Infinity }) => nowMs < untilMs)
+  }
+
+  async #add(kind: KeyReport['kind'], role: Role, user: string): Promise<KeyWithSecret> {
+    const secret = randomBytes(16).toString('hex')
+    const lifeMs = kind === 'code' ? CODE_MS : KEY_MS[role]
+    const untilMs = lifeMs === undefined ? undefined : this.#clock.wallMs() + lifeMs
+    const added = { hash: hashOf(secret), kind, role, user, untilMs }
+    const all = [...this.#valid(this.#keys), added]
+    const tooMany = all.filter(key => key.kind === kind && key.role === role).slice(0, -KEYS_MAX)
+    await this.#replace(all.filter(key => !tooMany.includes(key)))
+    return { ...reportOf(added), secret }
+  }
+
+  /** Never throws, because a full disk must not lock the operator out. */
+  async #replace(keys: readonly StoredKey[]): Promise<void> {
+    this.#keys = keys
+    try {
+      await this.#file.write(keys)
+      this.#inFile = keys
+    } catch (failure) {
+      const text = 'cannot save the keys of the dashboard; they work until this agent ends'
+      this.#log.warn({ reason: messageOf(failure) }, text)
+      // The next agent must not bring back a revoked key or a used code.
+      if (this.#valid(this.#inFile).some(key => !keys.includes(key))) await this.#file.deleteIfStale()
+    }
+  }
+}
+
+function hashOf(secret: string): string {
+  return createHash('sha256').update(secret).digest('hex')
+}
+
+function reportOf({ hash, kind, role, user, untilMs }: StoredKey): KeyReport {
+  return { id: hash.slice(0, 8), kind, role, user, untilMs }
+}

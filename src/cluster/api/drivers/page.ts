@@ -1,0 +1,57 @@
+import { createHash } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import type { ServerResponse } from 'node:http'
+
+/** The dashboard as one file, in each encoding. */
+export interface Page {
+  readonly bodies: Readonly<Record<'br' | 'gzip' | 'identity', Buffer>>
+  readonly etag: string
+  readonly policy: string
+}
+
+/** The build puts this code into `dist/chunks`. */
+const DIST = import.meta.url.endsWith('.ts') ? '../../../../dist' : '..'
+const SCRIPT = /<script[^>]*>(.*?)<\/script>/s
+const STYLE = /<style[^>]*>(.*?)<\/style>/s
+
+/** @throws the system's error */
+export async function readPage(): Promise<Page> {
+  const { brotliDecompressSync, gzipSync } = await import('node:zlib')
+  const br = await readFile(new URL(`${DIST}/page.html.br`, import.meta.url))
+  const identity = brotliDecompressSync(br)
+  const html = identity.toString()
+  const policy = [
+    "default-src 'none'",
+    `script-src 'sha256-${hashOf(SCRIPT.exec(html)?.[1])}'`,
+    `style-src 'sha256-${hashOf(STYLE.exec(html.replace(SCRIPT, ''))?.[1])}'`,
+    'img-src data:',
+    "connect-src 'self'",
+    "base-uri 'none'",
+    "form-action 'none'",
+    "frame-ancestors 'none'",
+  ].join('; ')
+  return { bodies: { br, gzip: gzipSync(identity), identity }, etag: `W/"${hashOf(html)}"`, policy }
+}
+
+/** Over plain HTTP, Chromium accepts brotli only from localhost. */
+export function sendPage(response: ServerResponse, { bodies, etag, policy }: Page): void {
+  const { 'accept-encoding': accepted = '', 'if-none-match': known } = response.req.headers
+  const headers = {
+    etag,
+    vary: 'accept-encoding',
+    'cache-control': 'no-cache',
+    'content-security-policy': policy,
+    'cross-origin-opener-policy': 'same-origin',
+    'referrer-policy': 'same-origin',
+  }
+  if (known === etag) return void response.writeHead(304, headers).end()
+  const encoding = (['br', 'gzip'] as const).find(name => accepted.split(/[ ,]+/).includes(name))
+  const body = bodies[encoding ?? 'identity']
+  if (encoding !== undefined) response.setHeader('content-encoding', encoding)
+  const type = { 'content-type': 'text/html; charset=utf-8', 'content-length': body.length }
+  response.writeHead(200, { ...headers, ...type }).end(body)
+}
+
+function hashOf(text = ''): string {
+  return createHash('sha256').update(text).digest('base64')
+}

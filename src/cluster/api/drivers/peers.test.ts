@@ -1,0 +1,97 @@
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
+import { expect, test } from 'vitest'
+import { Scope, silentLog } from '../../../base/tools/index.ts'
+import type { ApiBackend } from '../endpoints.ts'
+import { askPeer, openPeerStream, startPeerApi } from './peers.ts'
+
+const KEY = Buffer.alloc(32, 1)
+const OTHER_KEY = Buffer.alloc(32, 2)
+
+async function freeAddress() {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await new Promise(resolve => server.close(resolve))
+  return { ip: '127.0.0.1', port }
+}
+
+const backend = {
+  node: 'web-1',
+  handlers: { 'GET /v1/status': () => ({ node: 'web-1' }) },
+} as unknown as ApiBackend
+const STATUS = { method: 'GET', path: '/v1/status' }
+
+async function startPeer(scope: Scope, keys: readonly Uint8Array[]) {
+  const address = await freeAddress()
+  scope.use(await startPeerApi(address, { keys }, { log: silentLog, backend: () => backend }))
+  return address
+}
+
+test('an agent with the ring key gets an answer, also with the previous key during a key rotation', async () => {
+  await using scope = new Scope()
+  const address = await startPeer(scope, [OTHER_KEY, KEY])
+  for (const keys of [[KEY], [OTHER_KEY]])
+    expect(await askPeer('web-1', address, { keys }, STATUS)).toEqual({
+      status: 200,
+      body: { node: 'web-1' },
+    })
+})
+
+test('an agent without the ring key can neither ask another agent nor answer one', async () => {
+  await using scope = new Scope()
+  const address = await startPeer(scope, [KEY])
+  await expect(askPeer('web-1', address, { keys: [OTHER_KEY] }, STATUS)).rejects.toThrow(
+    'it has another ring key',
+  )
+})
+
+test('another agent can read the status, but can neither change the configuration nor ask a third agent', async () => {
+  await using scope = new Scope()
+  const address = await startPeer(scope, [KEY])
+  for (const [method, path] of [
+    ['POST', '/v1/apply'],
+    ['POST', '/v1/handover'],
+    ['GET', '/v1/status?node=web-2'],
+  ] as const)
+    expect(await askPeer('web-1', address, { keys: [KEY] }, { method, path })).toMatchObject({
+      status: 403,
+    })
+})
+
+test('only an agent with the balancer key opens a stream', async () => {
+  await using scope = new Scope()
+  const address = await freeAddress()
+  const deps = { log: silentLog, backend: () => backend, balancerKey: OTHER_KEY }
+  scope.use(
+    await startPeerApi(
+      address,
+      { keys: [KEY] },
+      { ...deps, acceptStream: path => stream => stream.end(path) },
+    ),
+  )
+  const open = (key: Uint8Array) => openPeerStream(address, key, '/hello', new AbortController().signal)
+  expect(await text(await open(OTHER_KEY))).toBe('/hello')
+  await expect(open(KEY)).rejects.toThrow('refuses the stream')
+})
+
+test('if no agent listens, the error names the host and the address', async () => {
+  const address = await freeAddress()
+  await expect(askPeer('web-9', address, { keys: [KEY] }, STATUS)).rejects.toThrow(
+    `the agent of web-9 does not answer on 127.0.0.1:${address.port}: connect ECONNREFUSED`,
+  )
+})
+
+test('an agent gets an answer while a stranger holds 600 silent connections', async () => {
+  await using scope = new Scope()
+  const address = await startPeer(scope, [KEY])
+  const strangers: Socket[] = []
+  scope.defer(() => strangers.forEach(socket => socket.destroy()))
+  for (let i = 0; i < 600; i++) {
+    const socket = connect({ host: address.ip, port: address.port, localAddress: '127.0.0.2' })
+    strangers.push(socket.on('error', () => undefined))
+    if (i % 200 === 199) await once(socket, 'connect') // more would overflow the queue of the kernel
+  }
+  expect(await askPeer('web-1', address, { keys: [KEY] }, STATUS)).toMatchObject({ status: 200 })
+})

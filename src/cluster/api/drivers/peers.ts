@@ -1,0 +1,223 @@
+/**
+ * HTTPS between the agents of a ring. TLS 1.3 with a pre-shared key needs no certificates: the key
+ * is derived from the ring key, so only agents with the ring key can ask or answer. For what only
+ * balancers may know, it is derived from the balancer key.
+ */
+import { hkdfSync } from 'node:crypto'
+import type { IncomingMessage } from 'node:http'
+import { Agent, createServer, request } from 'node:https'
+import type { Duplex } from 'node:stream'
+import type { PeerCertificate } from 'node:tls'
+import {
+  type Address,
+  type Clock,
+  formatAddress,
+  hasCode,
+  limitConnections,
+  messageOf,
+  systemClock,
+} from '../../../base/tools/index.ts'
+import { agentAccess } from '../access.ts'
+import type { AskOptions, RawAnswer, RawRequest } from '../endpoints.ts'
+import { InvalidAnswerError, PeerUnreachableError } from '../errors.ts'
+import { type Received, respond } from '../respond.ts'
+import { routeOf } from '../routes.ts'
+import { answerOf, UnreadableAnswerError } from './answer.ts'
+import { send } from './send.ts'
+import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
+
+/** The keys of the ring, the primary key first. They can change while the agent runs. */
+export interface RingKeys {
+  readonly keys: readonly Uint8Array[]
+}
+
+interface PeerApiDeps extends ApiDeps {
+  /** The only key that gets certificates, or opens a stream. */
+  readonly balancerKey?: Uint8Array | undefined
+  /** Answers `openPeerStream`. Returns the new owner of the stream, or undefined to refuse it. */
+  readonly acceptStream?: (path: string) => ((stream: Duplex) => void) | undefined
+}
+
+const UPGRADE = { connection: 'upgrade', upgrade: 'muster' }
+const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as const
+const USER_CHARACTERS_MAX = 60
+const HANDSHAKE_MS_MAX = 5_000
+/** The longest request, `GET /v1/logs`, waits up to 5 s. */
+export const ASK_TIMEOUT_MS = 9_000
+/** The default of a route's `answerBytesMax`. */
+const ANSWER_BYTES_MAX = 16 * 1024
+/** Node's server closes an idle connection after 5 s. The client must be first. */
+const IDLE_MS_MAX = 4_000
+
+/**
+ * Serves the part of the API that other agents may use.
+ * @throws the system's error
+ */
+export async function startPeerApi(
+  address: Address,
+  ring: RingKeys,
+  deps: PeerApiDeps,
+  isMember: (ip: string) => boolean = () => false,
+): Promise<AsyncDisposable> {
+  const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
+  /** A client can offer several identities. The handshake proves the last one that was asked for. */
+  const isBalancer = new WeakMap<object, boolean>()
+  const server = createServer({
+    ...TLS,
+    ...HTTP_LIMITS,
+    handshakeTimeout: HANDSHAKE_MS_MAX,
+    pskCallback: (socket, identity) => {
+      isBalancer.set(socket, identity === balancerSecret?.identity)
+      if (identity === balancerSecret?.identity) return balancerSecret.psk
+      // During a key rotation, the other agent may still use the previous key.
+      const secret = ring.keys.map(pskOf).find(known => known.identity === identity)
+      return secret?.psk ?? null
+    },
+  })
+  const closing = handleRequests(server, deps.log, async (request, response) => {
+    const { socket } = response.req
+    const access = agentAccess(request, isBalancer.get(socket) === true)
+    if ('refusal' in access) return send(response, access.refusal)
+    const signed = withSender(request, socket.remoteAddress ?? '?')
+    send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
+  })
+  server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {
+    stream.on('error', () => stream.destroy())
+    const owner = isBalancer.get(stream) === true ? deps.acceptStream?.(url) : undefined
+    if (owner === undefined) return void stream.end('HTTP/1.1 403 \r\n\r\n', () => stream.destroy())
+    stream.write(`HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: ${UPGRADE.upgrade}\r\n\r\n`)
+    owner(stream)
+  })
+  server.on('secureConnection', limitConnections(server, isMember))
+  await listen(server, { host: address.ip, port: address.port })
+  return closing
+}
+
+/** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
+export class PeerClient implements Disposable {
+  readonly #ring: RingKeys
+  readonly #clock: Clock
+  /** No session is resumed, so each connection proves the key. */
+  readonly #connections = new Agent({
+    keepAlive: true,
+    maxFreeSockets: 1,
+    timeout: IDLE_MS_MAX,
+    maxCachedSessions: 0,
+  })
+
+  constructor(ring: RingKeys, clock: Clock) {
+    this.#ring = ring
+    this.#clock = clock
+  }
+
+  /** @throws PeerUnreachableError, or InvalidAnswerError if the answer is no JSON, or too large for its route */
+  async send(
+    node: string,
+    address: Address,
+    raw: RawRequest,
+    { timeoutMs = ASK_TIMEOUT_MS, signal }: AskOptions = {},
+  ): Promise<RawAnswer> {
+    const { method, path, body } = raw
+    const route = routeOf(`${method} ${path.split('?')[0]}`)
+    const bytesMax = route?.answerBytesMax ?? ANSWER_BYTES_MAX
+    const key = this.#ring.keys[0] as Uint8Array
+    // The other agent may just be closing a kept connection. So only a request that can be sent again uses one.
+    const agent = (method === 'GET' || route?.isIdempotent === true) && this.#connections
+    const options = { ...clientOptions(address, key), method, path, agent, timeout: timeoutMs, signal }
+    let outgoing = request(options)
+    const timer = this.#clock.after(timeoutMs, () => outgoing.destroy(new Error('no answer in time')))
+    try {
+      return await answerOf(outgoing, body, bytesMax).catch((failure: unknown) => {
+        if (!outgoing.reusedSocket || !hasCode(failure, 'ECONNRESET')) throw failure
+        outgoing = request(options)
+        return answerOf(outgoing, body, bytesMax)
+      })
+    } catch (cause) {
+      if (cause instanceof UnreadableAnswerError) throw new InvalidAnswerError(node, cause.message)
+      throw new PeerUnreachableError(unreachableText(node, address, cause), { cause })
+    } finally {
+      timer.cancel()
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#connections.destroy()
+  }
+}
+
+/**
+ * Sends one request without an agent of its own, as `muster init` does. The caller must check the answer.
+ * @throws the errors of `PeerClient.send`
+ */
+export async function askPeer(
+  node: string,
+  address: Address,
+  ring: RingKeys,
+  raw: RawRequest,
+): Promise<RawAnswer> {
+  using client = new PeerClient(ring, systemClock)
+  return await client.send(node, address, raw)
+}
+
+/**
+ * Opens a stream of bytes to another balancer's agent, by HTTP's `Upgrade`. The caller must close it.
+ * @throws the system's error, or an error that says that the agent refuses the stream
+ */
+export function openPeerStream(
+  address: Address,
+  balancerKey: Uint8Array,
+  path: string,
+  signal: AbortSignal,
+): Promise<Duplex> {
+  return new Promise((resolve, reject) => {
+    const outgoing = request({ ...clientOptions(address, balancerKey), path, headers: UPGRADE, signal })
+    outgoing.on('upgrade', (_response, stream, firstBytes) => {
+      stream
+        .setTimeout(0)
+        .setNoDelay()
+        .on('error', () => stream.destroy())
+      stream.unshift(firstBytes)
+      resolve(stream)
+    })
+    outgoing.on('response', () => outgoing.destroy(new Error('its agent refuses the stream')))
+    outgoing.on('timeout', () => outgoing.destroy(new Error('no answer in time')))
+    outgoing.on('error', reject).end()
+  })
+}
+
+function clientOptions({ ip, port }: Address, key: Uint8Array) {
+  return {
+    ...TLS,
+    host: ip,
+    port,
+    agent: false,
+    timeout: ASK_TIMEOUT_MS,
+    pskCallback: () => pskOf(key),
+    // A server can ignore the key, and send a certificate that it has got for any public name.
+    checkServerIdentity: (_name: string, { raw }: Partial<PeerCertificate>) =>
+      raw && new Error('it has sent a certificate instead of using the key'),
+  }
+}
+
+/** Adds the address to the user, for the history. Another agent can claim any user, but not any address. */
+function withSender(request: Received, ip: string): Received {
+  const query = new URLSearchParams(request.query)
+  const user = (query.get('user') || 'operator').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)
+  query.set('user', `${user} from ${ip}`)
+  return { ...request, query, ip }
+}
+
+function unreachableText(name: string, address: Address, cause: unknown): string {
+  const where = `the agent of ${name} does not answer on ${formatAddress(address)}`
+  // The alert of a server that does not know the key has different names in OpenSSL's versions.
+  const isOtherKey = /alert|handshake|psk|decrypt/i.test(messageOf(cause))
+  return isOtherKey
+    ? `${where}: it has another ring key (cluster.encrypt)`
+    : `${where}: ${messageOf(cause)}`
+}
+
+function pskOf(ringKey: Uint8Array): { readonly psk: Buffer; readonly identity: string } {
+  const derive = (purpose: string, bytes: number) =>
+    Buffer.from(hkdfSync('sha256', ringKey, '', `muster agents: ${purpose}`, bytes))
+  return { psk: derive('key', 32), identity: derive('identity', 8).toString('hex') }
+}

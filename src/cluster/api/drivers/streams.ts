@@ -1,0 +1,81 @@
+import type { ServerResponse } from 'node:http'
+import { hideSecretsInJson } from '../../../base/tools/index.ts'
+import type { RawAnswer, Watch } from '../endpoints.ts'
+import type { Route } from '../route.ts'
+import { send, sendError } from './send.ts'
+
+type Events = Watch<{ readonly event: string; readonly data: unknown }>
+
+const STREAMS_MAX = 32
+const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
+/** A reader with more unsent data, beside its largest event, is cut off. A `report` for 5,000 servers has over 1 MB. */
+const UNSENT_BYTES_MAX = 1024 * 1024
+/** Time for the last events when the agent ends. */
+const END_MS_MAX = 500
+/** A frozen HAProxy delays the events. The page waits only 3 s, so the stream sends a comment after this time. */
+const QUIET_SECONDS_MAX = 2
+const HEADERS = {
+  'content-type': 'text/event-stream',
+  'cache-control': 'no-store, no-transform',
+  'x-accel-buffering': 'no',
+}
+
+/** Sends server-sent events, and owns the open streams. */
+export class Streams implements AsyncDisposable {
+  readonly #open = new Set<ServerResponse>()
+  /** True after `bye`. An open stream would keep HAProxy from stopping. */
+  #isEnding = false
+
+  /**
+   * Sends an answer. If the route has events, the answer stays open.
+   * @param isAllowed is asked before each event, and each second. False ends the stream
+   */
+  send(response: ServerResponse, answer: RawAnswer, route: Route, isAllowed = () => true): void {
+    if (route.format !== 'events' || answer.status !== 200) return send(response, answer, route)
+    if (this.#isEnding) return sendError(response, 503, 'the agent is ending')
+    if (this.#open.size >= STREAMS_MAX) return sendError(response, 429, TOO_MANY)
+    // A request that waits behind another one gets no `close` event if the client goes away.
+    if (response.socket === null) return sendError(response, 400, 'a stream needs its own connection')
+    // The client may have gone while the handler ran.
+    if (!response.destroyed) this.#follow(answer.body as Events, response, isAllowed)
+  }
+
+  /** Ends all streams, and waits until their last events are sent. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#isEnding = true
+    const open = [...this.#open]
+    const closed = open.map(response => new Promise(resolve => response.end().once('close', resolve)))
+    const timer = setTimeout(() => {
+      for (const response of open) response.destroy()
+    }, END_MS_MAX)
+    await Promise.all(closed)
+    clearTimeout(timer)
+  }
+
+  #follow(watch: Events, response: ServerResponse, isAllowed: () => boolean): void {
+    this.#open.add(response)
+    response.writeHead(200, HEADERS).flushHeaders()
+    let quietSeconds = 0
+    let largest = 0
+    const write = (text: string) => {
+      largest = Math.max(largest, text.length)
+      if (response.writableLength > UNSENT_BYTES_MAX + largest || !isAllowed()) response.destroy()
+      else if (text !== '' && !response.writableEnded) {
+        response.write(text)
+        quietSeconds = 0
+      }
+    }
+    const timer = setInterval(() => write(++quietSeconds < QUIET_SECONDS_MAX ? '' : ':\n\n'), 1000)
+    const unwatch = watch(({ event, data }) => {
+      write(`event: ${event}\ndata: ${hideSecretsInJson(JSON.stringify(data))}\n\n`)
+      if (event !== 'bye') return
+      this.#isEnding = true
+      response.end()
+    })
+    response.once('close', () => {
+      clearInterval(timer)
+      unwatch()
+      this.#open.delete(response)
+    })
+  }
+}

@@ -1,0 +1,99 @@
+import { MusterError } from '../../base/tools/index.ts'
+import type { Why } from './answers/index.ts'
+
+/** No valid answer came from the agent's socket, or this user may not use the socket. */
+export class AgentUnreachableError extends MusterError {
+  readonly code = 'AGENT_UNREACHABLE'
+  /** True if there may be an agent, but this user may not use the socket. */
+  readonly isForbidden: boolean
+  constructor(socketPath: string, options: { cause: unknown }) {
+    const isForbidden = ['EACCES', 'EPERM'].includes(
+      (options.cause as NodeJS.ErrnoException).code ?? '',
+    )
+    super(
+      isForbidden
+        ? `permission denied: this user may not use ${socketPath}. Run the command with sudo, or as the agent's user`
+        : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
+      options,
+    )
+    this.isForbidden = isForbidden
+  }
+}
+
+/** An error with its HTTP status: the request is invalid or too long, or the agent has failed. */
+export class ApiResponseError extends MusterError {
+  readonly code = 'API_ANSWER'
+  readonly status: number
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
+
+/** Another agent does not answer, or refuses the connection. Nothing is known about its host. */
+export class PeerUnreachableError extends MusterError {
+  readonly code = 'API_PEER_UNREACHABLE'
+}
+
+/** The answer of another agent is too large, or does not fit its schema. No part of it was used. */
+export class InvalidAnswerError extends MusterError {
+  readonly code = 'API_INVALID_ANSWER'
+  constructor(node: string, problem: string) {
+    super(`the agent of ${node} has sent an invalid answer: ${problem}`)
+  }
+}
+
+const NEEDED = {
+  ring: 'agents ask each other only with a ring key. Make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host. In containers, set MUSTER_CLUSTER_ENCRYPT',
+  balancer:
+    'balancers ask each other for this only with a balancer key. Make one with muster keygen, and write it as cluster.balancer_key into muster.yaml of every balancer',
+  port: 'agents ask each other only with a ring key and api.peer_port, and this agent has no such port. Set the same one on every host, usually 7947',
+}
+
+/** This agent lacks the key for asking other agents, or may not use it. Nothing was sent. */
+export class KeyNeededError extends MusterError {
+  readonly code = 'API_KEY_NEEDED'
+  readonly missing: keyof typeof NEEDED
+  constructor(missing: keyof typeof NEEDED) {
+    super(NEEDED[missing])
+    this.missing = missing
+  }
+}
+
+/** The API cannot listen on the TCP address. Nothing is left open. */
+export class ApiListenError extends MusterError {
+  readonly code = 'API_LISTEN'
+}
+
+/** Another agent uses the socket. This agent has not started. */
+export class SocketTakenError extends MusterError {
+  readonly code = 'API_SOCKET_TAKEN'
+  constructor(socketPath: string) {
+    super(
+      `another agent already uses ${socketPath}. To run two agents on one machine, give this one its own -run-dir and ` +
+        '-state-dir, and its own socket if MUSTER_API_SOCKET, -socket or api.socket is set',
+    )
+  }
+}
+
+/** The agent refused the request and changed nothing. The message says what to do. */
+export class RefusedError extends MusterError {
+  readonly code = 'API_REFUSED'
+  /** The reason as a code, if it has one. */
+  readonly why: Why | undefined
+  constructor(message: string, why?: Why) {
+    super(message)
+    this.why = why
+  }
+}
+
+/** Nothing was found for the name in the request, or no balancer answered. */
+export class NotFoundError extends MusterError {
+  readonly code = 'API_NOT_THERE'
+}
+
+/** Returns the error that an agent's answer with this HTTP status stands for. */
+export function errorOfStatus(status: number, message: string): Error {
+  if (status === 409) return new RefusedError(message)
+  return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)
+}

@@ -1,0 +1,245 @@
+/** The report in the text format of Prometheus: https://prometheus.io/docs/instrumenting/exposition_formats/ */
+import { groupBy } from '../../base/tools/index.ts'
+import type {
+  AlertReport,
+  Status,
+  ReportAddress,
+  HealthReport,
+  ScaleReport,
+  SinkReport,
+} from './answers/index.ts'
+
+/** The requests of a pool on this balancer since its agent's start. Prometheus adds up the balancers. */
+export interface PoolMetrics {
+  readonly requests: number
+  readonly failed: number
+  readonly waiting: number
+  /** The number of answers that took at most `msMax`. The last bound is infinite. Empty without an access log. */
+  readonly answers: readonly { readonly msMax: number; readonly count: number }[]
+  readonly timesSumMs: number
+  readonly failures: readonly {
+    readonly status?: number | undefined
+    readonly code: string
+    readonly count: number
+  }[]
+}
+
+/** A sample without a value is left out. */
+type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
+
+const STATUS_VALUES: Readonly<Record<Status, number>> = { ok: 0, degraded: 1, unknown: 1, outage: 2 }
+const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
+
+/** Answers `GET /metrics`. No label holds a sentence, because each new text would be a new series. */
+export function metricsText(
+  report: HealthReport,
+  metricsOf: (pool: string) => PoolMetrics | undefined,
+  alerts: readonly Pick<AlertReport, 'code' | 'level'>[],
+): string {
+  const totalOf = new Map(report.pools.map(({ name }) => [name, metricsOf(name)]))
+  const byPool = (value: (pool: string) => number | undefined): Sample[] =>
+    report.pools.map(({ name }) => [{ pool: name }, value(name)])
+  // A host name can have several certificates. The one that ends first must be the last sample.
+  const latestEndFirst = report.routes.toSorted(
+    (a, b) => (b.certificateEndMs ?? 0) - (a.certificateEndMs ?? 0),
+  )
+  return [
+    metric('status', '0: all is well. 1: something needs a look. 2: users are affected.', [
+      [{}, STATUS_VALUES[report.summary.status]],
+    ]),
+    metric(
+      'alerts',
+      'The alerts of muster status.',
+      [...groupBy(alerts, ({ code, level }) => `${code} ${level}`).values()].flatMap(same =>
+        same.map(({ code, level }): Sample => [{ code, level }, same.length]),
+      ),
+    ),
+    metric(
+      'requests_total',
+      'Requests that have ended, the failed ones included.',
+      byPool(pool => totalOf.get(pool)?.requests ?? 0),
+    ),
+    metric(
+      'requests_failed_total',
+      'Requests that got a status 5xx or were broken off.',
+      byPool(pool => totalOf.get(pool)?.failed ?? 0),
+    ),
+    metric(
+      'requests_waiting',
+      'Requests that wait for a server.',
+      byPool(pool => totalOf.get(pool)?.waiting),
+    ),
+    ...logMetrics(totalOf),
+    ...serverMetrics(report),
+    ...replicaMetrics(report),
+    ...addressMetrics(report),
+    ...sinkMetrics(report),
+    metric('members', 'Members that this balancer should hear.', [[{}, report.hears.all]]),
+    metric('members_alive', 'Members that this balancer hears.', [[{}, report.hears.alive]]),
+    metric(
+      'certificate_end_timestamp_seconds',
+      'The Unix time at which the certificate of a host name ends.',
+      latestEndFirst.map(({ host = '*', certificateEndMs }) => [{ host }, toSeconds(certificateEndMs)]),
+    ),
+  ].join('')
+}
+
+/** No label has a path, because visitors choose them, and a key for metrics may not see them. */
+function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
+  const known = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))
+  const failures = known.flatMap(({ pool, failures }) =>
+    failures.map(
+      ({ status = 'none', code, count }): Sample => [
+        { pool, status: String(status), cause: code },
+        Math.round(count),
+      ],
+    ),
+  )
+  const name = 'muster_answer_time_seconds'
+  const times = known.flatMap(({ pool, answers, timesSumMs }) => {
+    if (answers.length === 0) return []
+    const buckets = answers.map(({ msMax, count }) => {
+      const le = Number.isFinite(msMax) ? String(msMax / 1_000) : '+Inf'
+      return `${name}_bucket${labelsText({ pool, le })} ${count}\n`
+    })
+    const labels = labelsText({ pool })
+    const sum = `${name}_sum${labels} ${Math.round(timesSumMs) / 1_000}\n`
+    return [...buckets, sum, `${name}_count${labels} ${answers.at(-1)?.count}\n`]
+  })
+  return [
+    metric(
+      'logged_failures_total',
+      'Failed requests in the access log, by status and cause.',
+      failures,
+    ),
+    `# HELP ${name} Time until an answer began, from the access log. Failed requests do not count.\n`,
+    `# TYPE ${name} histogram\n`,
+    ...times,
+  ]
+}
+
+function serverMetrics({ pools }: HealthReport): string[] {
+  const byState = pools.flatMap(({ name: pool, servers }) =>
+    SERVER_STATES.map(
+      (state): Sample => [{ pool, state }, servers.filter(server => server.state === state).length],
+    ),
+  )
+  const inTraffic = pools.flatMap(({ name: pool, servers }) =>
+    servers.map(({ name, state }): Sample => [{ pool, server: name }, state === 'ready' ? 1 : 0]),
+  )
+  return [
+    metric('pool_servers', 'Servers of a pool in each state.', byState),
+    metric('server_in_traffic', '1 if the server gets new requests.', inTraffic),
+  ]
+}
+
+function replicaMetrics({ scale = [] }: HealthReport): string[] {
+  if (scale.length === 0) return []
+  const byService = (value: (report: ScaleReport) => number | undefined) =>
+    scale.map((report): Sample => [{ service: report.name }, value(report)])
+  const byHost = scale.flatMap(({ name: service, hosts }) =>
+    hosts.map(({ name: host, serving }): Sample => [{ service, host }, serving]),
+  )
+  return [
+    metric(
+      'replicas_wanted',
+      'The number of replicas that is in force.',
+      byService(({ number }) => number),
+    ),
+    metric(
+      'replicas_serving',
+      'Replicas that serve.',
+      byService(({ serving }) => serving),
+    ),
+    metric(
+      'replicas_needed',
+      'Replicas that the traffic needs now.',
+      byService(({ need }) => need),
+    ),
+    metric(
+      'replicas_min',
+      'The setting scale.min.',
+      byService(({ min }) => min),
+    ),
+    metric(
+      'replicas_max',
+      'The setting scale.max.',
+      byService(({ max }) => max),
+    ),
+    metric(
+      'replicas_set_by_hand',
+      '1 while a number from muster scale holds.',
+      byService(({ isSetByHand }) => Number(isSetByHand)),
+    ),
+    metric('host_replicas', 'Replicas that serve on a host.', byHost),
+  ]
+}
+
+function addressMetrics({ node, sharedAddresses = [] }: HealthReport): string[] {
+  if (sharedAddresses.length === 0) return []
+  const byAddress = (value: (address: ReportAddress) => number) =>
+    sharedAddresses.map((address): Sample => [{ address: address.ip }, value(address)])
+  return [
+    metric(
+      'address_active',
+      '1 if this balancer holds the shared address.',
+      byAddress(({ active }) => Number(active.includes(node))),
+    ),
+    metric(
+      'address_active_balancers',
+      'Balancers that hold the shared address, as this one sees it.',
+      byAddress(({ active }) => active.length),
+    ),
+    metric(
+      'address_moves_total',
+      'Moves of the shared address.',
+      byAddress(({ moves }) => moves),
+    ),
+  ]
+}
+
+function sinkMetrics({ sinks = [] }: HealthReport): string[] {
+  if (sinks.length === 0) return []
+  const bySink = (name: string, help: string, value: (sink: SinkReport) => number | undefined) =>
+    metric(
+      `log_sink_${name}`,
+      help,
+      sinks.map(report => [{ sink: report.sink, host: report.host }, value(report)]),
+    )
+  return [
+    bySink('behind_bytes', 'Bytes that the sink has not confirmed.', sink => sink.behindBytes),
+    bySink('behind_seconds', 'The age of the oldest such line.', sink => toSeconds(sink.behindMs)),
+    bySink('failing', '1 if the last write has failed.', sink => Number(sink.failure !== undefined)),
+    bySink('shipped_records_total', 'Records that the sink has taken.', sink => sink.shippedRecords),
+    bySink('rejected_records_total', 'Records refused for good.', sink => sink.rejected?.records ?? 0),
+    bySink('lost_bytes_total', 'Bytes deleted before the sink had them.', sink => sink.lostBytes),
+  ]
+}
+
+/** A name that ends with `_total` is a counter. If samples have the same labels, only the last one is written. */
+function metric(shortName: string, help: string, samples: readonly Sample[]): string {
+  const name = `muster_${shortName}`
+  const values = new Map(
+    samples
+      .filter(([, value]) => Number.isFinite(value))
+      .map(([labels, value]) => [labelsText(labels), value]),
+  )
+  return [
+    `# HELP ${name} ${help}\n`,
+    `# TYPE ${name} ${name.endsWith('_total') ? 'counter' : 'gauge'}\n`,
+    ...[...values].map(([labels, value]) => `${name}${labels} ${value}\n`),
+  ].join('')
+}
+
+function labelsText(labels: Sample[0]): string {
+  const pairs = Object.entries(labels).map(([key, value]) => {
+    // The format has no escapes for control characters, except for the end of a line.
+    const escaped = value.replace(/["\\]/g, '\\$&').replace(/\p{C}/gu, '?')
+    return `${key}="${escaped}"`
+  })
+  return pairs.length === 0 ? '' : `{${pairs.join(',')}}`
+}
+
+function toSeconds(ms: number | undefined): number | undefined {
+  return ms === undefined ? undefined : ms / 1_000
+}

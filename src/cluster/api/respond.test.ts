@@ -1,0 +1,81 @@
+import { expect, test } from 'vitest'
+import { silentLog } from '../../base/tools/index.ts'
+import type { ApiBackend } from './endpoints.ts'
+import { respond } from './respond.ts'
+import { routeOf } from './routes.ts'
+
+/** Returns the request as the handler gets it, or else the error. */
+async function read(method: string, url: string): Promise<unknown> {
+  const [path = '', search] = url.split('?')
+  const endpoint = `${method} ${path}`
+  const handlers = { [endpoint]: (request: object) => request }
+  const request = { method, path, query: new URLSearchParams(search), readBody: async () => ({}) }
+  const route = routeOf(endpoint) ?? expect.unreachable()
+  return (await respond(route, request, { node: 'lb', handlers } as unknown as ApiBackend, silentLog))
+    .body
+}
+
+const history = (query: string) => read('GET', `/v1/history?${query}`)
+
+test('times are milliseconds or ISO 8601, and absent parameters stay absent', async () => {
+  expect(await history('')).toEqual({})
+  expect(await history('what=&since=&kind=')).toEqual({})
+  expect(await history('at=1763726587000')).toEqual({ at: 1763726587000 })
+  expect(await history('since=2026-11-21T12:03:07Z&until=2026-11-21T13:03:07.5%2B01:00')).toEqual({
+    since: Date.UTC(2026, 10, 21, 12, 3, 7),
+    until: Date.UTC(2026, 10, 21, 12, 3, 7, 500),
+  })
+  expect(await history('kind=member,guard&what=web-2&limit=5&after=7&before=9')).toEqual({
+    kind: ['member', 'guard'],
+    what: 'web-2',
+    limit: 5,
+    after: 7,
+    before: 9,
+  })
+})
+
+test('an invalid parameter is refused by name', async () => {
+  const refusals: [string, RegExp][] = [
+    ['at=noon', /^at: "noon" is not a time/],
+    ['since=2026-11-21', /^since: .* is not a time/],
+    ['kind=snapshot', /^kind: "snapshot" is none of member, service/],
+    ['limit=0', /^limit: 0 is not 1 to 1000/],
+    ['limit=1001', /not 1 to 1000/],
+    ['after=-1', /^after: "-1" is not a whole number/],
+    ['before=99999999999999999', /not a whole number/],
+    [`what=${'x'.repeat(257)}`, /^what: at most 256/],
+  ]
+  for (const [query, sentence] of refusals)
+    expect(await history(query), query).toEqual({ error: expect.stringMatching(sentence) })
+})
+
+test('a parameter that is needed is refused if it is absent or empty', async () => {
+  for (const query of ['', 'server='])
+    expect(await read('POST', `/v1/drain?${query}`)).toEqual({
+      error: 'server: the parameter is missing',
+    })
+  expect(await read('POST', '/v1/keys?user=anna')).toEqual({
+    error: 'role: takes operator, viewer, metrics, traefik',
+  })
+})
+
+test('a flag with an unknown value is refused, so that a wish for a dry run never applies a change', async () => {
+  for (const value of ['1', 'true'])
+    expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({ 'dry-run': true })
+  for (const value of ['yes', ''])
+    expect(await read('POST', `/v1/apply?dry-run=${value}`)).toEqual({ error: 'dry-run: takes 1 or 0' })
+})
+
+test('a long wait is shortened, and of a repeated parameter the first value counts', async () => {
+  expect(await read('GET', '/v1/logs?wait=60000&service=web&service=db')).toEqual({
+    wait: 5_000,
+    service: 'web',
+  })
+})
+
+test("the name of a key's user is one short line", async () => {
+  expect(await read('DELETE', `/v1/keys?which=all&user=a%0A${'b'.repeat(99)}`)).toEqual({
+    which: 'all',
+    user: `a${'b'.repeat(63)}`,
+  })
+})

@@ -1,0 +1,132 @@
+import type * as z from 'zod'
+import { hideSecretsInJson, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
+import type { ErrorAnswer } from './answers/index.ts'
+import type { ApiBackend, PeerEndpoint, RawAnswer, RawRequest, Sender } from './endpoints.ts'
+import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
+import type { Route } from './route.ts'
+
+/** A request that a server has received. */
+export interface Received extends Sender {
+  readonly method: string
+  readonly path: string
+  readonly query: URLSearchParams
+  /** Reads the JSON body. @throws ApiResponseError if it is too large, or no JSON */
+  readonly readBody: () => Promise<unknown>
+}
+
+type Handler = (request: object, sender: Sender) => unknown
+
+/** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
+const USER_ERRORS: Readonly<Record<string, number>> = {
+  API_KEY_NEEDED: 409,
+  API_PEER_UNREACHABLE: 502,
+  API_INVALID_ANSWER: 500,
+  CONFIG_INVALID: 422,
+  BALANCER_CONFIG: 422,
+  BALANCER_TEMPLATE: 422,
+  BALANCER_CONFIG_REFUSED: 422,
+  BALANCER_BIND: 422,
+  BALANCER_PLAN_STALE: 412,
+  BALANCER_RELOAD_FAILED: 500,
+  AGENT_NO_GENERATION: 404,
+  AGENT_NOT_CONFIGURABLE: 404,
+}
+
+/**
+ * Answers a request whose rights have been checked. With the parameter `node`, another agent answers it.
+ * Never throws: after an error, the answer contains the error's message. Unexpected errors are also logged.
+ * @param backend undefined while the agent starts
+ */
+export async function respond(
+  route: Route,
+  request: Received,
+  backend: ApiBackend | undefined,
+  log: Log,
+): Promise<RawAnswer> {
+  if (backend === undefined) return errorAnswer(503, 'the agent is starting; ask again in a moment')
+  try {
+    const node = request.query.get('node') || backend.node
+    const body =
+      node === backend.node ? handle(route, request, backend) : passOn(route, request, node, backend)
+    return { status: 200, body: await body }
+  } catch (error) {
+    const status = statusOf(error)
+    if (status === undefined)
+      log.error({ path: request.path, error: messageOf(error) }, 'a request to the API failed')
+    return errorAnswer(status ?? 500, messageOf(error))
+  }
+}
+
+/**
+ * Answers a request of this agent to itself, with the same checks and errors as for another agent.
+ * @throws RefusedError, NotFoundError or ApiResponseError
+ */
+export async function respondToSelf(
+  route: Route,
+  { method, path: url, body }: RawRequest,
+  backend: ApiBackend | undefined,
+  log: Log,
+): Promise<unknown> {
+  const [path = '', search] = url.split('?', 2)
+  const request = { method, path, query: new URLSearchParams(search), readBody: async () => body }
+  const answer = await respond(route, request, backend, log)
+  if (answer.status === 200) return JSON.parse(jsonOf(answer.body, route)) as unknown
+  throw errorOfStatus(answer.status, (answer.body as ErrorAnswer).error)
+}
+
+/** Returns an answer as JSON. Secrets are hidden, unless the route says otherwise. */
+export function jsonOf(body: unknown, route: Route | undefined): string {
+  const json = JSON.stringify(body)
+  return route?.showsSecrets ? json : hideSecretsInJson(json)
+}
+
+export function errorAnswer(status: number, error: string): RawAnswer {
+  return { status, body: { error } }
+}
+
+async function handle(route: Route, request: Received, backend: ApiBackend): Promise<unknown> {
+  const { method, path, ip } = request
+  const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
+  const handler = handlers[`${method} ${path}`]
+  if (handler === undefined)
+    throw new NotFoundError(
+      route.isForBalancers
+        ? `${backend.node} is not a balancer; ask a balancer`
+        : `${backend.node} does not run the part that answers ${path}`,
+    )
+  return await handler(await readRequest(route, request), { ip })
+}
+
+async function passOn(route: Route, request: Received, node: string, backend: ApiBackend) {
+  const { method, path } = request
+  if (!route.rights.includes('ring'))
+    throw new ApiResponseError(400, `node: ${path} works only on this node`)
+  const endpoint = `${method} ${path}` as PeerEndpoint
+  return await backend.ask(node, endpoint, await readRequest(route, request))
+}
+
+/** Returns the checked parameters and body. @throws ApiResponseError */
+async function readRequest(route: Route, { query, readBody }: Received): Promise<object> {
+  // `get` takes the first of several values, as the audit does.
+  const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
+  const params = route.query && parse(route.query, given, [])
+  const body = route.body && { body: parse(route.body, await readBody(), ['body']) }
+  return { ...params, ...body }
+}
+
+/** @throws ApiResponseError, whose message names the first invalid parameter or field */
+function parse<T>(schema: z.ZodType<T>, given: unknown, place: readonly string[]): T {
+  const result = schema.safeParse(given)
+  if (result.success) return result.data
+  const [{ path, message }] = result.error.issues as [z.core.$ZodIssue]
+  const name = [...place, ...path.filter(key => typeof key === 'string')].join('.')
+  throw new ApiResponseError(400, `${name}: ${message}`)
+}
+
+/** Returns undefined for an error that nobody has expected. */
+function statusOf(error: unknown): number | undefined {
+  if (error instanceof ApiResponseError) return error.status
+  if (error instanceof RefusedError) return 409
+  if (error instanceof NotFoundError) return 404
+  return error instanceof MusterError ? USER_ERRORS[error.code] : undefined
+}

@@ -1,0 +1,241 @@
+/** Tests the three servers together: who may send which request, and requests with a body. */
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { type IncomingMessage, request } from 'node:http'
+import { type AddressInfo, createServer } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
+import * as z from 'zod'
+import { Scope, silentLog, systemClock } from '../../base/tools/index.ts'
+import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
+import { answerOf } from './drivers/answer.ts'
+import { toRawRequest } from './raw-request.ts'
+import type { Route } from './route.ts'
+import { routeOf, ROUTES } from './routes.ts'
+import { askPeer, KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
+
+const RING_KEY = Buffer.alloc(32, 1)
+const BALANCER_KEY = Buffer.alloc(32, 2)
+const scope = new Scope()
+const folder = mkdtempSync(join(tmpdir(), 'muster-api-'))
+const [socketPath, keyedPath] = [join(folder, 'a.sock'), join(folder, 'keyed.sock')]
+const peer = { ip: '127.0.0.1', port: 0 }
+const keys = new Keys(join(folder, 'keys.json'), { clock: systemClock, log: silentLog })
+const journal: AuditRecord[] = []
+
+/** Each handler answers with its request. Each other node is the one on the port for other agents. */
+function backendOf(node: string): ApiBackend {
+  const handlerOf = (endpoint: string) =>
+    routeOf(endpoint)?.format === 'events'
+      ? () => () => () => undefined
+      : (given: object) => ({ node, given })
+  const handlers = Object.fromEntries(
+    Object.keys(ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
+  )
+  const ask: AskPeer = async (name, endpoint, given) =>
+    (await askPeer(name, peer, { keys: [RING_KEY] }, toRawRequest(endpoint, given))).body as never
+  return { node, ask, handlers }
+}
+
+beforeAll(async () => {
+  scope.defer(() => rmSync(folder, { recursive: true }))
+  const probe = createServer().listen(0, peer.ip)
+  await once(probe, 'listening')
+  peer.port = (probe.address() as AddressInfo).port
+  await once(probe.close(), 'close')
+  const deps = { log: silentLog, clock: systemClock, backend: () => backendOf('lb') }
+  const peerDeps = { log: silentLog, balancerKey: BALANCER_KEY, backend: () => backendOf('web-1') }
+  scope.use(await startPeerApi(peer, { keys: [RING_KEY] }, peerDeps))
+  scope.use(await startApi({ socketPath }, deps))
+  const keyed = scope.use(new KeyedApi({ ...deps, keys, record: record => journal.push(record) }))
+  await keyed.listenForProxy(keyedPath, 'localhost')
+})
+afterAll(() => scope[Symbol.asyncDispose]())
+
+async function statusOn(path: string, raw: RawRequest, secret = ''): Promise<number | undefined> {
+  const headers = { authorization: `Bearer ${secret}` }
+  const outgoing = request({ socketPath: path, ...raw, headers, agent: false }).end()
+  const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
+  return response.destroy().statusCode
+}
+
+async function keyFor(role: Role): Promise<string | undefined> {
+  const { secret } = await keys.add(role, role)
+  return role === 'metrics' || role === 'traefik' ? secret : (await keys.exchange(secret))?.secret
+}
+
+/** Returns the endpoints that let a caller in. The status 400 means that a parameter is missing. */
+async function allowedBy(
+  statusOf: (raw: RawRequest) => Promise<number | undefined>,
+): Promise<string[]> {
+  const allowed: string[] = []
+  for (const endpoint of Object.keys(ROUTES)) {
+    const [method = '', path = ''] = endpoint.split(' ')
+    if ([200, 400].includes((await statusOf({ method, path })) ?? 0)) allowed.push(endpoint)
+  }
+  return allowed.sort()
+}
+
+const allowedWithKey = (secret?: string) => allowedBy(raw => statusOn(keyedPath, raw, secret))
+const allowedForAgent = (key: Buffer, query = '') =>
+  allowedBy(
+    async ({ method, path }) =>
+      (await askPeer('web-1', peer, { keys: [key] }, { method, path: path + query })).status,
+  )
+
+// These lists repeat the table on purpose: a right over the network must be given in two places.
+const FOR_VIEWERS = [
+  'GET /v1/addresses',
+  'GET /metrics',
+  'GET /v1/drains',
+  'GET /v1/events',
+  'GET /v1/failures',
+  'GET /v1/figures',
+  'GET /v1/summary',
+  'GET /v1/hosts',
+  'GET /v1/history',
+  'GET /v1/host',
+  'GET /v1/logs',
+  'GET /v1/members',
+  'GET /v1/rollout',
+  'GET /v1/report',
+  'GET /v1/scale',
+  'GET /v1/status',
+  'GET /v1/stream',
+  'GET /v1/traffic',
+  'GET /v1/version',
+  'GET /v1/why',
+]
+const ACTIONS_OF_OPERATORS = [
+  'POST /v1/move-address',
+  'DELETE /v1/deploy',
+  'DELETE /v1/apply',
+  'POST /v1/deploy',
+  'DELETE /v1/drain',
+  'DELETE /v1/scale',
+  'POST /v1/drain',
+  'POST /v1/restart',
+  'POST /v1/scale',
+]
+const FOR_AGENTS = [
+  'GET /v1/addresses',
+  'POST /v1/move-address',
+  'DELETE /v1/deploy',
+  'DELETE /v1/release',
+  'GET /v1/deploy',
+  'GET /v1/host',
+  'GET /v1/logs',
+  'GET /v1/failures',
+  'GET /v1/in-traffic',
+  'GET /v1/outlier',
+  'GET /v1/own-scale',
+  'GET /v1/usage',
+  'POST /v1/counts',
+  'GET /v1/facts',
+  'GET /v1/view',
+  'GET /v1/own-figures',
+  'GET /v1/own-traffic',
+  'GET /v1/release',
+  'GET /v1/rollout',
+  'GET /v1/report',
+  'GET /v1/routes',
+  'GET /v1/status',
+  'GET /v1/version',
+  'POST /v1/deploy-progress',
+  'POST /v1/deploy-step',
+  'GET /v1/own-drain',
+  'POST /v1/own-drain',
+  'POST /v1/state',
+  'POST /v1/release',
+  'POST /v1/restart',
+]
+
+test('the unix socket answers all requests, except a login and those for other balancers', async () => {
+  const allowed = await allowedBy(raw => statusOn(socketPath, raw))
+  expect(
+    Object.keys(ROUTES)
+      .filter(endpoint => !allowed.includes(endpoint))
+      .sort(),
+  ).toEqual([
+    'GET /v1/address-report',
+    'GET /v1/balancer-settings',
+    'GET /v1/certificates',
+    'POST /v1/login',
+  ])
+})
+
+test('a stranger may do nothing, a viewer may read, and an operator may also drain, restart, scale and roll back', async () => {
+  expect(await allowedWithKey()).toEqual([])
+  expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics'])
+  expect(await allowedWithKey(await keyFor('traefik'))).toEqual(['GET /v1/traefik'])
+  expect(await allowedWithKey(await keyFor('viewer'))).toEqual(FOR_VIEWERS.toSorted())
+  expect(await allowedWithKey(await keyFor('operator'))).toEqual(
+    [...FOR_VIEWERS, ...ACTIONS_OF_OPERATORS].sort(),
+  )
+})
+
+test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
+  expect(await allowedForAgent(RING_KEY)).toEqual(FOR_AGENTS.toSorted())
+  expect(await allowedForAgent(BALANCER_KEY)).toEqual(
+    [
+      ...FOR_AGENTS,
+      'GET /v1/address-report',
+      'GET /v1/balancer-settings',
+      'GET /v1/certificates',
+    ].sort(),
+  )
+  expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
+})
+
+test('each change that a key allows gets into the journal, also if its handler never runs', async () => {
+  const secret = await keyFor('operator')
+  const changes = (await allowedWithKey(secret)).filter(endpoint => !endpoint.startsWith('GET '))
+  journal.length = 0
+  await allowedWithKey(secret)
+  expect(journal).toHaveLength(changes.length)
+  expect(journal).toContainEqual({
+    actor: 'operator@lb, dashboard',
+    command: 'drain --undo',
+    outcome: 'refused: server: the parameter is missing',
+    refusal: 'server: the parameter is missing',
+  })
+})
+
+/** Adds a row to the table until the test ends. */
+function addRouteWithBody(): void {
+  const route: Route = {
+    summary: '',
+    rights: ['socket', 'ring'],
+    body: z.object({ hosts: z.array(z.string()) }),
+    answer: 'Version',
+  }
+  Object.assign(ROUTES, { 'POST /v1/sample': route })
+  onTestFinished(() => void Reflect.deleteProperty(ROUTES, 'POST /v1/sample'))
+}
+
+const post = (path: string, body: unknown) =>
+  answerOf(request({ socketPath, method: 'POST', path, agent: false }), body)
+
+test('a new row gets its JSON body, also on another node', async () => {
+  addRouteWithBody()
+  const body = { hosts: ['wëb-1', 'web-2'] }
+  expect(await post('/v1/sample', body)).toEqual({ status: 200, body: { node: 'lb', given: { body } } })
+  expect((await post('/v1/sample?node=web-1', body)).body).toEqual({ node: 'web-1', given: { body } })
+})
+
+test('a body that is too large, no JSON or of another form is refused with the reason', async () => {
+  addRouteWithBody()
+  const refusal = (status: number, error: RegExp) => ({
+    status,
+    body: { error: expect.stringMatching(error) },
+  })
+  expect(await post('/v1/sample', { hosts: ['x'.repeat(65_536)] })).toEqual(
+    refusal(413, /^body: at most 65536 bytes/),
+  )
+  expect(await post('/v1/sample', undefined)).toEqual(refusal(400, /^body: it is not JSON/))
+  expect(await post('/v1/sample', { hosts: [7] })).toEqual(
+    refusal(400, /^body.hosts: .*expected string/),
+  )
+  expect(await post('/v1/restart?service=web', 'ignored')).toMatchObject({ status: 200 })
+})

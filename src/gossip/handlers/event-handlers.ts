@@ -1,0 +1,270 @@
+import {
+  type Clock,
+  componentLog,
+  groupBy,
+  type Log,
+  messageOf,
+  type RunningScript,
+  runScript,
+  type Scope,
+  type ScriptCall,
+  type ScriptResult,
+} from '../../base/tools/index.ts'
+import {
+  coalesceEvents,
+  type Engine,
+  type HandledEvent,
+  matchesFilter,
+  type SerfEvent,
+} from '../serf/index.ts'
+import { type HandlerSpec, parseHandler } from './handler-spec.ts'
+import { scriptEnvironment, scriptInput } from './script-input.ts'
+
+export interface EventHandlersOptions {
+  readonly specs: readonly HandlerSpec[]
+  readonly selfName: string
+  /** Returns this node's current tags. */
+  readonly tags: () => Readonly<Record<string, string>>
+  /** Starts a script. Does not throw: if the start fails, `ended` rejects. */
+  readonly spawn: (call: ScriptCall) => RunningScript
+  readonly log: Log
+  readonly clock: Clock
+}
+
+/**
+ * Runs the scripts of event handlers as Serf does. Unlike in Serf, a slow script does not
+ * delay the others, because each script has its own queue. Handlers with the same script share
+ * a queue: two runs at the same time could overwrite each other's files.
+ */
+export class EventHandlers {
+  readonly #options: EventHandlersOptions
+  #queues: readonly ScriptQueue[]
+  /** Queues that get no new events, but may still have old ones. */
+  readonly #closedQueues = new Set<ScriptQueue>()
+
+  constructor(options: EventHandlersOptions) {
+    this.#options = options
+    this.#queues = queuesFor(options.specs, options, [])
+  }
+
+  get isEmpty(): boolean {
+    return this.#queues.length === 0
+  }
+
+  handle(event: SerfEvent): void {
+    if (event.kind === 'conflict-lost') return // Serf has no such event
+    for (const queue of this.#queues) queue.handle(event)
+  }
+
+  /** Replaces the handlers. The old ones still run for the events in their queues. */
+  replace(specs: readonly HandlerSpec[]): void {
+    const oldQueues = this.#queues
+    this.#queues = queuesFor(specs, this.#options, this.#allQueues())
+    for (const queue of oldQueues) {
+      if (this.#queues.includes(queue)) continue
+      this.#closedQueues.add(queue)
+      void queue.idle().then(() => this.#closedQueues.delete(queue))
+    }
+  }
+
+  /** Resolves when no events are queued and no scripts run. */
+  async idle(): Promise<void> {
+    await Promise.all(this.#allQueues().map(queue => queue.idle()))
+  }
+
+  /**
+   * Ignores new events, and resolves when no script runs any more. After `graceMs`, queued
+   * events are dropped and running scripts get SIGTERM. One second later, they get SIGKILL.
+   */
+  async stop(graceMs = 0): Promise<void> {
+    const queues = this.#allQueues()
+    this.#queues = []
+    for (const queue of queues) this.#closedQueues.add(queue) // `idle` still waits for them
+    const { clock } = this.#options
+    const timers = [
+      clock.after(graceMs, () => queues.forEach(queue => queue.kill('SIGTERM'))),
+      clock.after(graceMs + SIGKILL_DELAY_MS, () => queues.forEach(queue => queue.kill('SIGKILL'))),
+    ]
+    await Promise.all(queues.map(queue => queue.idle()))
+    for (const timer of timers) timer.cancel()
+    this.#closedQueues.clear()
+  }
+
+  #allQueues(): ScriptQueue[] {
+    return [...this.#queues, ...this.#closedQueues]
+  }
+}
+
+/** Maximum queue length (Serf: 64). One event per second fills the queue in about an hour. */
+const QUEUED_EVENTS_MAX = 4096
+/** A script that runs longer than this is logged, as in Serf. */
+const SLOW_MS = 1000
+const SIGKILL_DELAY_MS = 1000
+
+/** The queue of one script, with the filters of its handlers. */
+class ScriptQueue {
+  readonly script: string
+  filters: HandlerSpec['filters'] = []
+  readonly #options: EventHandlersOptions
+  #events: HandledEvent[] = []
+  #runningScript: RunningScript | undefined
+  #emptying: Promise<void> | undefined
+  #droppedCount = 0
+
+  constructor(script: string, options: EventHandlersOptions) {
+    this.script = script
+    this.#options = options
+  }
+
+  /** Queues the event once for each matching filter, as Serf does. */
+  handle(event: HandledEvent): void {
+    for (const filter of this.filters) if (matchesFilter(filter, event)) this.#enqueue(event)
+  }
+
+  async idle(): Promise<void> {
+    while (this.#emptying !== undefined) await this.#emptying // new events can arrive meanwhile
+  }
+
+  kill(signal: 'SIGTERM' | 'SIGKILL'): void {
+    this.#events = []
+    this.#runningScript?.kill(signal)
+  }
+
+  #enqueue(event: HandledEvent): void {
+    if (this.#events.length < QUEUED_EVENTS_MAX) this.#events.push(event)
+    else if (this.#droppedCount++ === 0) {
+      const fields = { script: this.script, waiting: QUEUED_EVENTS_MAX }
+      this.#options.log.error(fields, 'an event handler is too slow; dropping its events')
+    }
+    this.#emptying ??= this.#emptyQueue()
+  }
+
+  /** Runs the script for each event in the queue. Never rejects. */
+  async #emptyQueue(): Promise<void> {
+    for (let event = this.#events.shift(); event !== undefined; event = this.#events.shift()) {
+      try {
+        await this.#run(event)
+      } catch (failure) {
+        this.#options.log.error(
+          { script: this.script, reason: messageOf(failure) },
+          'error invoking script',
+        )
+      }
+    }
+    this.#emptying = undefined
+    if (this.#droppedCount > 0) {
+      const fields = { script: this.script, dropped: this.#droppedCount }
+      this.#options.log.warn(
+        fields,
+        'the queue of an event handler is empty again; some events were dropped',
+      )
+    }
+    this.#droppedCount = 0
+  }
+
+  async #run(event: HandledEvent): Promise<void> {
+    const { clock, log, selfName, spawn, tags } = this.#options
+    const env = scriptEnvironment(event, { name: selfName, tags: tags() })
+    this.#runningScript = spawn({ script: this.script, env, input: scriptInput(event) })
+    const slowTimer = clock.after(SLOW_MS, () =>
+      log.warn({ script: this.script }, 'script slow, execution exceeding 1s'),
+    )
+    try {
+      await this.#report(event, await this.#runningScript.ended)
+    } finally {
+      slowTimer.cancel()
+      this.#runningScript = undefined
+    }
+  }
+
+  async #report(event: HandledEvent, result: ScriptResult): Promise<void> {
+    const { log } = this.#options
+    const output = Buffer.from(result.output).toString()
+    log.debug({ event: event.kind, script: this.script, output }, 'event script output')
+    if (result.exitStatus !== 0) {
+      const { exitStatus, signal } = result
+      const fields = { script: this.script, event: event.kind, exitStatus, signal, output }
+      return log.error(fields, 'error invoking script')
+    }
+    if (event.kind !== 'query' || result.output.length === 0) return
+    try {
+      await event.respond(result.output)
+    } catch (failure) {
+      const fields = { query: event.name, script: this.script, reason: messageOf(failure) }
+      log.warn(fields, 'failed to respond to query')
+    }
+  }
+}
+
+function queuesFor(
+  specs: readonly HandlerSpec[],
+  options: EventHandlersOptions,
+  existing: readonly ScriptQueue[],
+): ScriptQueue[] {
+  return [...groupBy(specs, ({ script }) => script)].map(([script, sameScript]) => {
+    const queue = existing.find(old => old.script === script) ?? new ScriptQueue(script, options)
+    queue.filters = sameScript.flatMap(({ filters }) => filters)
+    return queue
+  })
+}
+
+/** How long scripts may still run when the agent stops. */
+const STOP_GRACE_MS = 2_000
+
+/** Maximum number of events to keep until the handlers start, which takes a second or two. */
+const EARLY_EVENTS_MAX = 4096
+
+/**
+ * Keeps events until the handlers start. They start late, because scripts may call the agent.
+ * @param joinsNow true: the first event is the join of this node, as in Serf
+ * @returns a function that ends the collection and returns the events
+ */
+export function collectEarlyEvents(serf: Engine, joinsNow: boolean): () => SerfEvent[] {
+  const events: SerfEvent[] = joinsNow ? [{ kind: 'member-join', members: [serf.local()] }] : []
+  const stop = serf.onEvent(event => {
+    if (events.length < EARLY_EVENTS_MAX) events.push(event)
+  })
+  return () => {
+    stop()
+    return events.splice(0)
+  }
+}
+
+/**
+ * Starts the configured event handlers. As in Serf, events are coalesced, and no handler runs
+ * when this node itself leaves. Unlike a real Serf agent, Muster also reports a member that
+ * fails and returns within a second.
+ * @param deps `isHidden` returns true for Muster's internal events, which start no script
+ * @param early events from `collectEarlyEvents`
+ */
+export function startHandlers(
+  config: { readonly event_handlers: readonly string[]; readonly node: { readonly name: string } },
+  deps: { clock: Clock; log: Log; serf: Engine; isHidden: (event: SerfEvent) => boolean },
+  scope: Scope,
+  early: readonly SerfEvent[] = [],
+): EventHandlers {
+  const { serf, clock } = deps
+  const handlers = new EventHandlers({
+    specs: config.event_handlers.map(parseHandler),
+    selfName: config.node.name,
+    tags: () => serf.tags(),
+    spawn: runScript,
+    log: componentLog(deps.log, 'handlers'),
+    clock,
+  })
+  scope.defer(() => handlers.stop(STOP_GRACE_MS))
+  const coalescer = coalesceEvents(event => handlers.handle(event), clock, { keepsAll: true })
+  scope.defer(() => coalescer.flush())
+  // `serf` can be a real Serf agent, which has already coalesced its events.
+  const handle = serf.coalescesEvents ? (event: SerfEvent) => handlers.handle(event) : coalescer
+  const listener = (event: SerfEvent) => {
+    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event)) handle(event)
+  }
+  for (const event of early) listener(event)
+  scope.defer(serf.onEvent(listener))
+  return handlers
+}
+
+function isLeaveOf(name: string, event: SerfEvent): boolean {
+  return event.kind === 'member-leave' && event.members.every(member => member.name === name)
+}

@@ -1,0 +1,32 @@
+import { MusterError } from '../../base/tools/index.ts'
+import { describeFilter, type EventFilter, EventFilterError, parseEventFilters } from '../serf/index.ts'
+
+/** An event handler: a script, and the events for which it runs. */
+export interface HandlerSpec {
+  /** At least one filter. The script runs once for each filter that matches, as in Serf. */
+  readonly filters: readonly EventFilter[]
+  /** A command for `/bin/sh -c`. */
+  readonly script: string
+}
+
+/** A filter names an unknown kind of event. */
+class HandlerSpecError extends MusterError {
+  readonly code = 'AGENT_HANDLER'
+}
+
+/**
+ * Parses `[FILTER[,FILTER…]=]SCRIPT`. As in Serf 0.10, the text before the first `=` is always
+ * read as filters. So a script that contains `=` needs a filter: `*=handler.sh --x=1`.
+ * @throws HandlerSpecError with the same message as in Serf
+ */
+export function parseHandler(spec: string): HandlerSpec {
+  const filtersEnd = spec.indexOf('=')
+  const script = spec.slice(filtersEnd + 1)
+  try {
+    return { filters: parseEventFilters(filtersEnd < 0 ? '' : spec.slice(0, filtersEnd)), script }
+  } catch (cause) {
+    if (!(cause instanceof EventFilterError)) throw cause
+    const message = `Invalid event script: Event '${describeFilter(cause.filter)}' invoking '${script}'`
+    throw new HandlerSpecError(message, { cause })
+  }
+}

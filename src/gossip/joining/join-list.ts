@@ -1,0 +1,101 @@
+import { isIP } from 'node:net'
+import {
+  type Address,
+  formatAddress,
+  ipFromBytes,
+  ipToBytes,
+  parseHostPort,
+} from '../../base/tools/index.ts'
+import type { SerfMember } from '../serf/index.ts'
+
+export interface ClusterMember extends Address {
+  readonly name: string
+  /** True until the member has failed or left. */
+  readonly isAlive: boolean
+}
+
+/** The cluster as this node sees it. */
+export interface ClusterView {
+  readonly self: ClusterMember
+  readonly others: readonly ClusterMember[]
+}
+
+/** The last answer from an entry of the join list. A host name can have several addresses. */
+export interface PeerAnswer {
+  /** The addresses that answered. Empty if the engine does not report them. */
+  readonly addresses: readonly Address[]
+  /** The names of the members that were alive at that time, without this node. */
+  readonly aliveMembers: readonly string[]
+}
+
+/**
+ * Checks whether the member at an address of the join list, `[name/]host[:port]`, is in the
+ * cluster. Does not use the network. An IP address is compared with the addresses of the
+ * members. For a host name, and for an address that no member announces (NAT, load balancer),
+ * the last answer decides.
+ */
+export function isPeerJoined(
+  address: string,
+  answer: PeerAnswer | undefined,
+  cluster: ClusterView,
+): boolean {
+  const ipAddress = parseIpAddress(address, cluster.self.port)
+  const members =
+    ipAddress === undefined ? [] : membersAt([ipAddress], [cluster.self, ...cluster.others])
+  if (members.includes(cluster.self)) return true // the join list may contain this node itself
+  // Even a known member must answer once: `keepJoined` calls `onJoined` only after an answer.
+  if (answer === undefined) return false
+  const peers = members.length > 0 ? members : membersAt(answer.addresses, cluster.others)
+  if (peers.length > 0) return areAddressesAlive(peers)
+  // It is unknown which member answered. So all that were alive then must still be alive.
+  const aliveNow = new Set(cluster.others.filter(member => member.isAlive).map(member => member.name))
+  return aliveNow.size > 0 && answer.aliveMembers.every(name => aliveNow.has(name))
+}
+
+/** @param self this node. Its address is used until `members` contains this node */
+export function clusterView(
+  members: readonly SerfMember[],
+  self: Address & { readonly name: string },
+): ClusterView {
+  const all = members.map(toClusterMember)
+  return {
+    self: all.find(member => member.name === self.name) ?? { ...self, isAlive: true },
+    others: all.filter(member => member.name !== self.name),
+  }
+}
+
+function toClusterMember({ name, ip, port, status }: SerfMember): ClusterMember {
+  return { name, ip, port, isAlive: status === 'alive' || status === 'leaving' }
+}
+
+/**
+ * True if each address belongs to an alive member. A failed member with the same address does
+ * not matter: it is the old name of a renamed node.
+ */
+function areAddressesAlive(members: readonly ClusterMember[]): boolean {
+  const alive = new Set(members.filter(member => member.isAlive).map(normalAddress))
+  return members.every(member => alive.has(normalAddress(member)))
+}
+
+function membersAt(addresses: readonly Address[], members: readonly ClusterMember[]): ClusterMember[] {
+  const normalAddresses = new Set(addresses.map(normalAddress))
+  return members.filter(member => normalAddresses.has(normalAddress(member)))
+}
+
+/** Parses `[name/]host[:port]`. @returns undefined if the host is not an IP address */
+function parseIpAddress(address: string, defaultPort: number): Address | undefined {
+  const parsed = parseHostPort(address.slice(address.indexOf('/') + 1), defaultPort)
+  return parsed === undefined || isIP(parsed.host) === 0
+    ? undefined
+    : { ip: parsed.host, port: parsed.port }
+}
+
+function normalAddress({ ip, port }: Address): string {
+  return formatAddress({ ip: normalIp(ip), port })
+}
+
+/** Returns the same text for all spellings of an IPv6 address. IPv4 addresses have only one. */
+export function normalIp(ip: string): string {
+  const bytes = isIP(ip) === 6 ? ipToBytes(ip) : undefined
+  return (bytes && ipFromBytes(bytes)) ?? ip
+}

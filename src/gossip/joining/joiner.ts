@@ -1,0 +1,236 @@
+import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
+import { isPeerJoined, type PeerAnswer, type ClusterView } from './join-list.ts'
+
+/** The functions of the Serf engine that joining uses. */
+export interface Joinable {
+  /**
+   * Tries each address once.
+   * @returns how many answered, which ones if known, and the errors
+   */
+  join(addresses: readonly string[]): Promise<{
+    contacted: number
+    answered?: readonly Address[]
+    errors: readonly JoinError[]
+  }>
+  /** False as soon as this node begins to leave the cluster. Then no address is tried. */
+  canJoin(): boolean
+  view(): ClusterView
+}
+
+interface JoinError {
+  readonly address: string
+  readonly error: unknown
+}
+
+interface JoinerConfig {
+  /** The join list: `host`, `host:port` or `name/host:port`. */
+  readonly addresses: readonly string[]
+  /** The longest pause between two tries. */
+  readonly retryIntervalMs: number
+}
+
+/** The pause after the first failed try. The pause doubles after each further failure. */
+const RETRY_MS_MIN = 100
+/**
+ * The longest pause during `FAST_RETRY_PERIOD_MS`. Later pauses grow up to `retryIntervalMs`.
+ */
+const FAST_RETRY_MS_MAX = 1_000
+/**
+ * After this time, a missing peer is tried less often. A restarting node is back within
+ * minutes.
+ */
+const FAST_RETRY_PERIOD_MS = 10 * 60_000
+/** How often the join list is compared with the cluster. */
+const CHECK_MS = 1_000
+/** A missing peer is logged only after this time, because it may just be starting. */
+const LOG_AFTER_MS = 3_000
+
+/** An address of the join list, and the results of joining it. */
+interface Peer {
+  readonly address: string
+  lastAnswer?: PeerAnswer
+  /** Since when the peer has been missing. Undefined while the peer is in the cluster. */
+  missingSinceMs?: number
+  /** The errors of the last try. Undefined after an answer. */
+  errors?: readonly string[]
+  isLoggedAsMissing: boolean
+  retryMs: number
+  nextTryMs: number
+}
+
+/**
+ * Joins the addresses of the list, and joins an address again whenever its member is missing.
+ * So nodes can start in any order, and the agent also starts while a peer is down. A missing
+ * member is tried even if others are alive, because after a restart that member may not find
+ * the cluster itself. Each problem is logged once, and once more when it is solved.
+ * @param onJoined called when an address has answered and another member is alive. An answer
+ * alone is not enough: it may be from this node itself, because often all nodes have the same
+ * list
+ * @returns when `signal` is aborted. Never throws
+ */
+export async function keepJoined(
+  config: JoinerConfig,
+  deps: Deps,
+  serf: Joinable,
+  onJoined: () => void,
+  signal: AbortSignal,
+): Promise<void> {
+  const joiner = new Joiner(config, deps, serf, onJoined)
+  await Promise.all(joiner.peers.map(peer => joiner.keepPeerJoined(peer, signal)))
+}
+
+class Joiner {
+  readonly peers: readonly Peer[]
+  readonly #retryMsMax: number
+  readonly #deps: Deps
+  readonly #serf: Joinable
+  readonly #onJoined: () => void
+  #isInCluster = false
+  #isAloneLogged = false
+
+  constructor(config: JoinerConfig, deps: Deps, serf: Joinable, onJoined: () => void) {
+    const state = { isLoggedAsMissing: false, retryMs: RETRY_MS_MIN, nextTryMs: 0 }
+    this.peers = config.addresses.map(address => ({ address, ...state }))
+    this.#retryMsMax = config.retryIntervalMs
+    this.#deps = deps
+    this.#serf = serf
+    this.#onJoined = onJoined
+  }
+
+  async keepPeerJoined(peer: Peer, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    while (!signal.aborted) {
+      const isMissing = this.#serf.canJoin() && !this.#updatePeer(peer)
+      if (isMissing && clock.nowMs() >= peer.nextTryMs) await this.#tryToJoin(peer, signal)
+      const waitMs = isMissing ? Math.max(0, peer.nextTryMs - clock.nowMs()) : CHECK_MS
+      // `sleep` throws if `signal` is aborted.
+      await sleep(clock, Math.min(CHECK_MS * this.#jitter(), waitMs), signal).catch(() => undefined)
+    }
+  }
+
+  /**
+   * Compares a peer with the cluster as it is now.
+   * @returns true if the peer is in the cluster
+   */
+  #updatePeer(peer: Peer): boolean {
+    const view = this.#serf.view()
+    const isAlone = !view.others.some(member => member.isAlive)
+    if (isAlone) this.#isInCluster = false
+    else if (!this.#isInCluster && peer.lastAnswer !== undefined) this.#handleClusterJoined(peer)
+    const isJoined = isPeerJoined(peer.address, peer.lastAnswer, view)
+    if (isJoined) this.#handlePeerJoined(peer)
+    else peer.missingSinceMs ??= this.#deps.clock.nowMs()
+    return isJoined
+  }
+
+  async #tryToJoin(peer: Peer, signal: AbortSignal): Promise<void> {
+    const { clock } = this.#deps
+    const { address } = peer
+    const joining = this.#serf.join([address]).catch((error: unknown) => {
+      // For example, this node is leaving.
+      return { contacted: 0, answered: [], errors: [{ address, error }] }
+    })
+    const result = await unlessAborted(joining, signal)
+    if (result === undefined) return
+    const nowMs = clock.nowMs()
+    const hasAnswered = result.contacted > 0
+    // After an answer, fast retries are not needed. Either the peer is still joining, or the
+    // address is this node's own.
+    const isUrgent = !hasAnswered && nowMs < (peer.missingSinceMs ?? nowMs) + FAST_RETRY_PERIOD_MS
+    const retryMsMax = isUrgent ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax) : this.#retryMsMax
+    peer.nextTryMs = nowMs + peer.retryMs * this.#jitter()
+    peer.retryMs = Math.min(peer.retryMs * 2, retryMsMax)
+    if (hasAnswered) this.#handleAnswer(peer, result.answered ?? [])
+    else this.#handleFailure(peer, result.errors)
+  }
+
+  #handleAnswer(peer: Peer, addresses: readonly Address[]): void {
+    const alive = this.#serf.view().others.filter(member => member.isAlive)
+    peer.lastAnswer = { addresses, aliveMembers: alive.map(member => member.name) }
+    delete peer.errors
+    // The peer may need a moment until it is in the cluster.
+    peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_MS)
+    // If this node was alone, `#updatePeer` logs instead that this node has joined the
+    // cluster.
+    if (peer.isLoggedAsMissing && this.#isInCluster)
+      this.#deps.log.info({ address: peer.address }, 'a peer from the join list answers now')
+    peer.isLoggedAsMissing = false
+    this.#updatePeer(peer)
+  }
+
+  #handleFailure(peer: Peer, errors: readonly JoinError[]): void {
+    if (!this.#serf.canJoin()) return // a leaving node cannot join
+    peer.errors = errors.map(({ address, error }) => `${address}: ${messageOf(error)}`)
+    if (this.#serf.view().others.some(member => member.isAlive)) this.#logMissing(peer, peer.errors)
+    else this.#logAlone()
+  }
+
+  /** Logs a missing peer while other members are alive. */
+  #logMissing(peer: Peer, errors: readonly string[]): void {
+    const { clock, log } = this.#deps
+    const missingForMs = clock.nowMs() - (peer.missingSinceMs ?? clock.nowMs())
+    if (peer.isLoggedAsMissing || missingForMs < LOG_AFTER_MS) return
+    peer.isLoggedAsMissing = true
+    const { address } = peer
+    if (peer.lastAnswer === undefined)
+      log.warn(
+        { address, errors },
+        'a peer from the join list does not answer; trying again until it does',
+      )
+    else
+      log.info({ address, errors }, 'a peer from the join list has gone; trying again until it is back')
+  }
+
+  /** Once every address was tried, logs that none answers and this node is alone. */
+  #logAlone(): void {
+    // Peers that were never missing, such as this node itself, are not tried. Do not wait for
+    // them.
+    const awaitsFirstTry = ({ missingSinceMs, lastAnswer, errors }: Peer) =>
+      missingSinceMs !== undefined && lastAnswer === undefined && errors === undefined
+    if (this.#isAloneLogged || this.peers.some(awaitsFirstTry)) return
+    const errors = this.peers.flatMap(peer => peer.errors ?? [])
+    this.#deps.log.warn(
+      { errors },
+      'no peer from the join list answers yet; this node works alone and keeps trying',
+    )
+    this.#isAloneLogged = true
+    // The warning has the errors of these peers, so they need no warning of their own.
+    for (const peer of this.peers) peer.isLoggedAsMissing ||= peer.errors !== undefined
+  }
+
+  #handleClusterJoined(peer: Peer): void {
+    this.#isInCluster = true
+    this.#isAloneLogged = false
+    this.#deps.log.info({ address: peer.address }, 'joined the ring')
+    this.#onJoined()
+  }
+
+  #handlePeerJoined(peer: Peer): void {
+    if (peer.isLoggedAsMissing)
+      this.#deps.log.info({ address: peer.address }, 'a peer from the join list is in the ring again')
+    peer.isLoggedAsMissing = false
+    peer.retryMs = RETRY_MS_MIN
+    peer.nextTryMs = 0
+    delete peer.missingSinceMs
+    delete peer.errors
+  }
+
+  /**
+   * A factor from 0.75 to 1.25, so that agents that lose the same peer try at different times.
+   */
+  #jitter(): number {
+    return 0.75 + this.#deps.random.float() / 2
+  }
+}
+
+/**
+ * Waits for `work`, but returns undefined as soon as `signal` is aborted. A join can take 10
+ * s.
+ */
+function unlessAborted<T>(work: Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  return new Promise((resolve, reject) => {
+    const onAbort = () => resolve(undefined)
+    signal.addEventListener('abort', onAbort, { once: true })
+    work.then(resolve, reject).finally(() => signal.removeEventListener('abort', onAbort))
+  })
+}

@@ -1,0 +1,57 @@
+import { lookup } from 'node:dns/promises'
+import { isIP } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import {
+  type Address,
+  ipFromBytes,
+  ipToBytes,
+  isPrivate,
+  parseHostPort,
+} from '../../../base/tools/index.ts'
+import { StartError, TargetError } from './errors.ts'
+
+/**
+ * Returns the address that this node announces: `advertise` if it is set, otherwise `bind`, or
+ * a private address of the host if `bind` is a wildcard.
+ * @throws StartError if a private address is needed, but the host has none
+ */
+export function advertisedAddress(bind: Address, advertise: Address | undefined, boundPort: number) {
+  const isWildcard = bind.ip === '0.0.0.0' || bind.ip === '::'
+  const ip = advertise?.ip ?? (isWildcard ? privateAddress() : bind.ip)
+  const port = advertise === undefined || advertise.port === 0 ? boundPort : advertise.port
+  const bytes = ip === undefined ? undefined : ipToBytes(ip)
+  // `::ffff:10.0.0.1` becomes 4 bytes, because peers treat the 16-byte form as another
+  // address.
+  const addr = bytes === undefined ? undefined : ipToBytes(ipFromBytes(bytes) ?? '')
+  if (addr === undefined)
+    throw new StartError('this host has no private IPv4 address to announce; set the advertise address')
+  return { addr, port }
+}
+
+/** Resolves a join target, `[name/]host[:port]`. @throws TargetError if that is impossible */
+export async function resolveTarget(
+  target: string,
+  defaultPort: number,
+): Promise<{ node?: string; addresses: Address[] }> {
+  const slash = target.indexOf('/') // -1 if there is no name
+  if (slash === 0) throw new TargetError('empty node name provided')
+  const node = slash > 0 ? { node: target.slice(0, slash) } : {}
+  const parsed = parseHostPort(target.slice(slash + 1), defaultPort)
+  if (parsed === undefined)
+    throw new TargetError(`'${target}' is not an address: host, host:port or name/host:port`)
+  const { host, port } = parsed
+  if (isIP(host) !== 0) return { ...node, addresses: [{ ip: host, port }] }
+  try {
+    const results = await lookup(host, { all: true })
+    return { ...node, addresses: results.map(({ address }) => ({ ip: address, port })) }
+  } catch (cause) {
+    throw new TargetError(`cannot resolve ${host}`, { cause })
+  }
+}
+
+function privateAddress(): string | undefined {
+  const own = Object.values(networkInterfaces()).flatMap(addresses => addresses ?? [])
+  const usable = own.filter(({ address, internal }) => !internal && isPrivate(address))
+  // An address without a subnet may be a shared one, which moves between hosts.
+  return (usable.find(({ cidr }) => !cidr?.endsWith('/32')) ?? usable[0])?.address
+}

@@ -1,0 +1,85 @@
+import { connect } from 'node:net'
+import { type Address, type Clock, formatAddress, messageOf } from '../../../base/tools/index.ts'
+import { encodeStreamMessage, type PushPullNode, type StreamMessage } from '../wire/messages.ts'
+import { PacketRefusedError, type SealOptions } from '../wire/packet.ts'
+import { sealStream, StreamReader } from '../wire/stream.ts'
+import { ExchangeError } from './errors.ts'
+
+export interface StreamConfig extends SealOptions {
+  readonly clock: Clock
+}
+
+export function encodeStream(message: StreamMessage, options: SealOptions): Uint8Array {
+  return sealStream(encodeStreamMessage(message), options)
+}
+
+/**
+ * Sends a message over a new TCP connection and waits for the answer.
+ * @param timeoutMs limit for the whole exchange
+ * @throws ExchangeError if there is no valid answer in time; CodecError if the message is too
+ * large
+ */
+export async function exchange(
+  to: Address,
+  message: StreamMessage,
+  timeoutMs: number,
+  config: StreamConfig,
+  signal: AbortSignal,
+): Promise<StreamMessage> {
+  const request = encodeStream(message, config)
+  return new Promise((resolve, reject) => {
+    const socket = connect({ host: to.ip, port: to.port, noDelay: true })
+    const reader = new StreamReader({ keyring: config.keyring })
+    const cleanUp = () => {
+      timer.cancel()
+      signal.removeEventListener('abort', onAbort)
+      socket.destroy()
+    }
+    const fail = (reason: string, cause?: unknown) => {
+      cleanUp()
+      reject(new ExchangeError(`${formatAddress(to)}: ${reason}`, { cause }))
+    }
+    const onAbort = () => fail('stopped')
+    const timer = config.clock.after(timeoutMs, () =>
+      fail(`no answer within ${Math.round(timeoutMs)} ms`),
+    )
+    signal.addEventListener('abort', onAbort, { once: true })
+    socket.on('error', failure => fail(failure.message, failure))
+    socket.on('close', () => fail('closed without an answer'))
+    socket.on('connect', () => void socket.write(request))
+    socket.on('data', chunk => {
+      try {
+        const answer = reader.push(chunk)
+        if (answer === undefined) return
+        cleanUp()
+        resolve(answer)
+      } catch (thrown) {
+        fail(messageOf(thrown), thrown)
+      }
+    })
+    if (signal.aborted) onAbort()
+  })
+}
+
+/** Longer than a lost SYN takes (1 s), and short enough for a person who waits. */
+const ASK_MS_MAX = 3_000
+
+/**
+ * Asks a member for the list of all members, without joining.
+ * @returns undefined if the keys differ: another key, or only one side has one
+ * @throws ExchangeError if there is no answer
+ */
+export async function askForMembers(
+  peer: Address,
+  config: Omit<StreamConfig, 'compress'>,
+): Promise<readonly PushPullNode[] | undefined> {
+  const question = { type: 'pushPull', join: false, nodes: [], userState: new Uint8Array(0) } as const
+  const { signal } = new AbortController() // nobody aborts it
+  try {
+    const answer = await exchange(peer, question, ASK_MS_MAX, { ...config, compress: true }, signal)
+    return answer.type === 'pushPull' ? answer.nodes : undefined
+  } catch (thrown) {
+    if (thrown instanceof ExchangeError && thrown.cause instanceof PacketRefusedError) return undefined
+    throw thrown
+  }
+}

@@ -1,0 +1,78 @@
+import type { Address, Deps } from '../../../base/tools/index.ts'
+import type { MemberChange, Delegate, SwimConfig } from '../swim-types.ts'
+import type { Keyring } from '../wire/keyring.ts'
+import type { Member } from '../member.ts'
+import type { Versions } from '../wire/messages.ts'
+import { PROFILES, type Profile, type Timing } from '../profiles.ts'
+import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
+import { advertisedAddress } from './addresses.ts'
+
+export interface MemberlistConfig {
+  /** Unique in the ring. */
+  readonly name: string
+  /** The address to listen on. Serf's default is 0.0.0.0:7946. Port 0 takes any free port. */
+  readonly bind: Address
+  /**
+   * The address that this node announces to other members. Port 0 means the port of `bind`.
+   */
+  readonly advertise?: Address | undefined
+  readonly profile: Profile
+  /** At most 512 bytes. */
+  readonly meta: Uint8Array
+  /**
+   * The minimum, maximum and current version of memberlist's protocol, then of Serf's, such as
+   * 1, 5, 2, 2, 5, 5.
+   */
+  readonly versions: Versions
+  readonly keyring?: Keyring | undefined
+  /** Default true, as in Serf. Members with different values understand each other. */
+  readonly compress?: boolean | undefined
+  readonly overrides?: Partial<Timing> | undefined
+}
+
+/**
+ * Serf, the layer above memberlist. Its functions are called in the order of the events, and
+ * must not throw.
+ */
+export interface MemberlistDelegate extends Delegate {
+  /** @param usesRetiredKey true if only a retired key could decrypt the message */
+  userMessage(body: Uint8Array, usesRetiredKey: boolean): void
+  mergeState(state: Uint8Array, join: boolean): void
+  changed(change: MemberChange, member: Member): void
+  conflict(existing: Member, other: Address): void
+  pingDone(member: Member, rttMs: number, payload: Uint8Array | undefined): void
+  /** Called if only a retired key could decrypt a packet: the sender missed a key rotation. */
+  retiredKeyUsed?(from: Address, key: Uint8Array): void
+}
+
+export interface MemberlistDeps extends Deps {
+  readonly delegate: MemberlistDelegate
+}
+
+export interface JoinResult {
+  /** Number of addresses that answered and whose member list was accepted. */
+  readonly contacted: number
+  /**
+   * The addresses that `contacted` counts. Undefined if a separate `serf agent` process
+   * made the join, because it reports only their number.
+   */
+  readonly answered?: readonly Address[]
+  readonly errors: readonly { readonly address: string; readonly error: Error }[]
+}
+
+/** A node that knows this many members ignores new ones, to limit memory. */
+const MEMBERS_MAX = 10_000
+
+/** @throws StartError if there is no address to announce */
+export function swimConfigOf(config: MemberlistConfig, boundPort: number): SwimConfig {
+  return {
+    ...PROFILES[config.profile],
+    ...config.overrides,
+    ...advertisedAddress(config.bind, config.advertise, boundPort),
+    name: config.name,
+    meta: config.meta,
+    vsn: config.versions,
+    packetOverheadBytes: config.keyring?.primary === undefined ? 0 : ENCRYPTION_OVERHEAD_BYTES,
+    membersMax: MEMBERS_MAX,
+  }
+}

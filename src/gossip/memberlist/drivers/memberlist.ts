@@ -1,0 +1,439 @@
+import {
+  type Address,
+  assert,
+  deferred,
+  formatAddress,
+  hasCode,
+  messageOf,
+  TickTimer,
+  withTimeout,
+} from '../../../base/tools/index.ts'
+import type { Effect } from '../swim-types.ts'
+import { UnknownKeySenders } from '../unknown-keys.ts'
+import type { Keyring } from '../wire/keyring.ts'
+import { isUp, type Member, META_BYTES_MAX, understandsCrc } from '../member.ts'
+import { encodeMessage, type Ping, type PushPull, type StreamMessage } from '../wire/messages.ts'
+import { Swim } from '../swim.ts'
+import { isUndecryptable } from '../wire/encryption.ts'
+import { PacketRefusedError } from '../wire/packet.ts'
+import { resolveTarget } from './addresses.ts'
+import { MemberlistTimeoutError, ExchangeError } from './errors.ts'
+import { type GossipSockets, openSockets, closeSockets } from './sockets.ts'
+import {
+  type JoinResult,
+  type MemberlistConfig,
+  type MemberlistDeps,
+  swimConfigOf,
+} from './memberlist-config.ts'
+import { PacketSocket } from './packet-socket.ts'
+import { exchange, type StreamConfig } from './exchange.ts'
+import { type StreamResponse, StreamServer } from './stream-server.ts'
+
+/** Serf's default for `broadcast_timeout`. */
+const BROADCAST_TIMEOUT_MS = 5000
+/**
+ * If this process was suspended, its next tick is late. The tick then waits 50 ms more, so
+ * that packets in the socket are read first.
+ */
+const LATE_TICKS = { lateAfterMs: 250, delayMs: 50 }
+const PING_TIMEOUT_MS = 2_000
+/** A ping's number has 32 bits. Go reads it as unsigned. */
+const PING_NUMBERS = 2 ** 32
+const UNKNOWN_KEY_WARNING =
+  'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
+  'in muster.yaml, or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
+
+/** `refused`: the address is in use, but its port is closed, or a program with another key answers. */
+export type PingResult = 'answered' | 'refused' | 'silent'
+
+/** Starts a node, which is alone at first. @throws StartError */
+export async function startMemberlist(
+  config: MemberlistConfig,
+  deps: MemberlistDeps,
+  signal?: AbortSignal,
+): Promise<Memberlist> {
+  assert(config.meta.length <= META_BYTES_MAX, 'meta has at most 512 bytes')
+  signal?.throwIfAborted()
+  const sockets = await openSockets(config.bind)
+  try {
+    signal?.throwIfAborted()
+    return new Memberlist(config, deps, sockets)
+  } catch (failure) {
+    await closeSockets(sockets)
+    throw failure
+  }
+}
+
+/** A running node: connects the state machine `Swim` to sockets and timers. */
+export class Memberlist implements AsyncDisposable {
+  readonly boundPort: number
+  readonly keyring: Keyring | undefined
+  readonly #deps: MemberlistDeps
+  readonly #tcpTimeoutMs: number
+  readonly #sockets: GossipSockets
+  readonly #streams: StreamServer
+  readonly #packets: PacketSocket
+  readonly #streamConfig: StreamConfig
+  readonly #swim: Swim
+  readonly #stopping = new AbortController()
+  /** Functions that end the waits of `updateMeta`. The keys are the numbers of the updates. */
+  readonly #updateWaiters = new Map<number, () => void>()
+  readonly #leaveWaiters = new Set<() => void>()
+  readonly #unknownKeySenders = new UnknownKeySenders()
+  readonly #tickTimer: TickTimer
+  #lastUpdateNumber = 0
+  #stopped: Promise<void> | undefined
+
+  constructor(config: MemberlistConfig, deps: MemberlistDeps, sockets: GossipSockets) {
+    this.#deps = deps
+    this.#sockets = sockets
+    this.boundPort = sockets.port
+    this.keyring = config.keyring
+    const { clock, random, delegate } = deps
+    const { keyring, compress = true } = config
+    const swimConfig = swimConfigOf(config, sockets.port)
+    this.#tcpTimeoutMs = swimConfig.tcpTimeoutMs
+    this.#streamConfig = { keyring, compress, random, clock }
+    this.#swim = new Swim(swimConfig, { random, delegate }, clock.nowMs())
+    this.#streams = new StreamServer(sockets.tcp, {
+      ...this.#streamConfig,
+      timeoutMs: this.#tcpTimeoutMs,
+      isMember: ip => this.members().some(member => member.ip === ip && isUp(member)),
+      handleMessage: (message, usesRetiredKey) => this.#handleStreamMessage(message, usesRetiredKey),
+      handleError: (reason, peer, thrown) => this.#handleStreamError(reason, peer, thrown),
+    })
+    this.#packets = new PacketSocket(sockets.udp, {
+      ...this.#streamConfig,
+      handlePacket: (parts, from, retiredKey) => this.#handlePacket(parts, from, retiredKey),
+      handleInvalid: (thrown, from) => this.#handleInvalidPacket(thrown, from),
+      handleSendError: (failure, node) => this.#handleSendError(failure, node),
+    })
+    this.#tickTimer = new TickTimer(clock, () => this.#tick(), LATE_TICKS)
+    this.#tick()
+  }
+
+  get local(): Member {
+    return this.#swim.local
+  }
+
+  members(): Member[] {
+    return [...this.#swim.members()]
+  }
+
+  /** Number of alive and suspect members, including this node. */
+  aliveCount(): number {
+    return this.#swim.aliveCount()
+  }
+
+  /** Lifeguard's health score of this node: 0 is healthy, 7 is the worst. */
+  healthScore(): number {
+    return this.#swim.healthScore
+  }
+
+  /**
+   * Returns the addresses that sent packets with an unknown key in the last ten minutes.
+   * `isStranger`: this node has not asked the address, and no member there is in trouble.
+   */
+  unknownKeySenders(): {
+    readonly ip: string
+    readonly member: string | undefined
+    readonly isStranger: boolean
+  }[] {
+    const ips = this.#unknownKeySenders.recent(this.#deps.clock.nowMs())
+    const troubled = this.members().filter(({ state }) => state === 'suspect' || state === 'dead')
+    return ips.map(ip => {
+      const isStranger =
+        !this.#unknownKeySenders.wasAsked(ip) && !troubled.some(member => member.ip === ip)
+      return { ip, member: this.#nameAt(ip), isStranger }
+    })
+  }
+
+  /** Joins peers at the addresses `[name/]host[:port]`. Errors are returned, not thrown. */
+  async join(
+    addresses: readonly string[],
+    { signal }: { signal?: AbortSignal } = {},
+  ): Promise<JoinResult> {
+    const errors: { address: string; error: Error }[] = []
+    const answered: Address[] = []
+    for (const address of addresses) {
+      signal?.throwIfAborted()
+      const addError = (thrown: unknown) =>
+        void errors.push({
+          address,
+          error: thrown instanceof Error ? thrown : new Error(messageOf(thrown)),
+        })
+      const target = await resolveTarget(address, this.boundPort).catch(addError)
+      for (const peer of target?.addresses ?? [])
+        await this.#pushPull(peer, true, target?.node).then(() => answered.push(peer), addError)
+    }
+    return { contacted: answered.length, answered, errors }
+  }
+
+  /**
+   * Announces new metadata, and waits until it was gossiped often enough.
+   * @param meta at most 512 bytes
+   * @param options.directTo members that get the metadata directly, within a round trip
+   * @throws MemberlistTimeoutError if the gossip takes too long. The metadata still spreads
+   */
+  async updateMeta(
+    meta: Uint8Array,
+    options: { directTo?: readonly string[]; timeoutMs?: number } = {},
+  ): Promise<void> {
+    assert(meta.length <= META_BYTES_MAX, 'meta has at most 512 bytes')
+    const { directTo = [], timeoutMs = BROADCAST_TIMEOUT_MS } = options
+    const updateNumber = ++this.#lastUpdateNumber
+    const { promise, resolve } = deferred()
+    this.#updateWaiters.set(updateNumber, resolve)
+    this.#perform(this.#swim.updateMeta(meta, directTo, updateNumber, this.#deps.clock.nowMs()))
+    try {
+      await this.#waitForBroadcast(promise, timeoutMs, 'timeout waiting for update broadcast')
+    } finally {
+      this.#updateWaiters.delete(updateNumber)
+    }
+  }
+
+  /**
+   * Sends one user message, which may get lost.
+   * @param node the receiver's name, if the receiver is a member
+   */
+  sendUser(to: Address, body: Uint8Array, node?: string): void {
+    const member = node === undefined ? undefined : this.#swim.member(node)
+    const crc = member !== undefined && understandsCrc(member)
+    this.#packets.send({ to, parts: [encodeMessage({ type: 'user', body })], crc })
+  }
+
+  /** Like `sendUser`, but encrypts with this key instead of the primary key. */
+  sendUserWithKey(key: Uint8Array, to: Address, body: Uint8Array): void {
+    // Sends no checksum, because the receiver may be too old for it.
+    this.#packets.send({ to, parts: [encodeMessage({ type: 'user', body })], crc: false }, key)
+  }
+
+  /**
+   * Sends a user message to each named member. If a member does not ack, repeats the message
+   * after 30, 90 and 200 ms.
+   */
+  sendUserUntilAcked(names: readonly string[], body: Uint8Array): void {
+    this.#perform(this.#swim.sendUserUntilAcked(names, body, this.#deps.clock.nowMs()))
+  }
+
+  /** Call this when the delegate has a new message to gossip. */
+  scheduleGossip(): void {
+    this.#swim.scheduleGossip(this.#deps.clock.nowMs())
+    this.#tickTimer.schedule(this.#swim.nextTickMs())
+  }
+
+  /**
+   * Pings a member at once. If the member has restarted and does not know this node yet, the
+   * ping makes it ask this node for the member list.
+   */
+  pingMember(node: string): void {
+    this.#perform(this.#swim.pingMember(node, this.#deps.clock.nowMs()))
+  }
+
+  /** Pings a failed member, and joins it again if it answers. */
+  pingFailedMember(node: string, to: Address): void {
+    this.#perform(this.#swim.pingFailedMember(node, to, this.#deps.clock.nowMs()))
+  }
+
+  /**
+   * Gossips that this node leaves. It still answers other members until `stop`.
+   * @throws MemberlistTimeoutError if the gossip takes too long
+   */
+  async leave(timeoutMs: number): Promise<void> {
+    const { promise, resolve } = deferred()
+    this.#leaveWaiters.add(resolve)
+    this.#perform(this.#swim.leave(this.#deps.clock.nowMs()))
+    try {
+      await this.#waitForBroadcast(promise, timeoutMs, 'timeout waiting for leave broadcast')
+    } finally {
+      this.#leaveWaiters.delete(resolve)
+    }
+  }
+
+  /**
+   * Pings the node with this name over TCP, and waits up to 2 s. The ping's number is random, so
+   * that a recorded ack does not fit. Never throws.
+   */
+  async ping(node: string, address: Address): Promise<PingResult> {
+    const seqNo = this.#deps.random.below(PING_NUMBERS)
+    return this.#pingOverTcp(address, { type: 'ping', seqNo, node }, PING_TIMEOUT_MS)
+  }
+
+  /** Closes everything without telling the other members. Can be called twice. */
+  stop(): Promise<void> {
+    this.#stopped ??= this.#stop()
+    return this.#stopped
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop()
+  }
+
+  async #stop(): Promise<void> {
+    this.#stopping.abort()
+    this.#packets.stopSending()
+    this.#tickTimer.stop()
+    this.#streams.close()
+    await closeSockets(this.#sockets)
+  }
+
+  /** Exchanges member lists with a peer. @param join false if both are already members */
+  async #pushPull(peer: Address, join: boolean, node?: string): Promise<void> {
+    const address = formatAddress(peer)
+    const answer = await this.#exchange(peer, this.#swim.createPushPull(join), this.#tcpTimeoutMs)
+    if (answer.type === 'err') throw new ExchangeError(`${address}: remote error: ${answer.error}`)
+    if (answer.type !== 'pushPull')
+      throw new ExchangeError(`${address}: received ${answer.type}, expected pushPull`)
+    const refusal = this.#merge(answer, join)
+    if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
+  }
+
+  /** @returns the reason if the list was refused */
+  #merge(list: PushPull, join: boolean): string | undefined {
+    if (this.#stopping.signal.aborted) return 'stopped'
+    const { effects, refused } = this.#swim.merge(list, this.#deps.clock.nowMs())
+    this.#perform(effects)
+    if (refused === undefined && list.userState.length > 0)
+      this.#deps.delegate.mergeState(list.userState, join)
+    return refused
+  }
+
+  #handleStreamMessage(message: StreamMessage, usesRetiredKey: boolean): StreamResponse {
+    const { delegate, log } = this.#deps
+    switch (message.type) {
+      case 'user':
+        delegate.userMessage(message.body, usesRetiredKey)
+        return {}
+      case 'ping':
+        return { answer: this.#swim.answerStreamPing(message) }
+      case 'pushPull':
+        return {
+          answer: this.#swim.createPushPull(message.join),
+          afterAnswer: () => {
+            const refusal = this.#merge(message, message.join)
+            if (refusal !== undefined)
+              log.warn({ reason: refusal }, 'refused the member list of a peer')
+          },
+        }
+      default:
+        this.#handleStreamError(`unexpected ${message.type}`, undefined)
+        return {}
+    }
+  }
+
+  #tick(): void {
+    this.#perform(this.#swim.tick(this.#deps.clock.nowMs()))
+  }
+
+  #handlePacket(parts: Uint8Array[], from: Address, retiredKey: Uint8Array | undefined): void {
+    this.#unknownKeySenders.remove(from.ip)
+    this.#perform(this.#swim.receive(parts, from, this.#deps.clock.nowMs()), retiredKey !== undefined)
+    if (retiredKey !== undefined) this.#deps.delegate.retiredKeyUsed?.(from, retiredKey)
+  }
+
+  #handleInvalidPacket(thrown: unknown, from: Address): void {
+    if (isUndecryptable(thrown)) return this.#reportUnknownKey(from.ip)
+    this.#deps.log.debug({ from: formatAddress(from), reason: messageOf(thrown) }, 'dropped a packet')
+  }
+
+  #reportUnknownKey(ip: string, wasAsked = false): void {
+    const { clock, log } = this.#deps
+    if (this.#unknownKeySenders.add(ip, clock.nowMs(), wasAsked))
+      log.warn({ from: ip, member: this.#nameAt(ip) }, UNKNOWN_KEY_WARNING)
+  }
+
+  #nameAt(ip: string): string | undefined {
+    return this.members().find(member => member.ip === ip && member !== this.local)?.name
+  }
+
+  /** @param usesRetiredKey true if only a retired key could decrypt the received packet */
+  #perform(effects: readonly Effect[], usesRetiredKey = false): void {
+    for (const effect of effects) this.#performOne(effect, usesRetiredKey)
+    this.#tickTimer.schedule(this.#swim.nextTickMs())
+  }
+
+  #performOne(effect: Effect, usesRetiredKey: boolean): void {
+    const { delegate, log } = this.#deps
+    switch (effect.kind) {
+      case 'send':
+        return this.#packets.send(effect)
+      case 'stream-ping':
+        return void this.#streamPing(effect.to, effect.ping, effect.timeoutMs)
+      case 'push-pull':
+        return void this.#backgroundPushPull(effect.peer, effect.join, effect.node)
+      case 'changed':
+        return delegate.changed(effect.change, effect.member)
+      case 'user':
+        return delegate.userMessage(effect.body, usesRetiredKey)
+      case 'conflict':
+        return delegate.conflict(effect.existing, effect.other)
+      case 'ping-done':
+        return delegate.pingDone(effect.member, effect.rttMs, effect.payload)
+      case 'announced':
+        return this.#updateWaiters.get(effect.updateNumber)?.()
+      case 'left':
+        return this.#leaveWaiters.forEach(resolve => resolve())
+      case 'log':
+        return log[effect.level](effect.fields, effect.sentence)
+    }
+  }
+
+  #handleSendError(failure: unknown, node: string | undefined): void {
+    if (this.#stopping.signal.aborted) return
+    this.#deps.log.debug({ member: node, reason: messageOf(failure) }, 'could not send a packet')
+    if (node !== undefined) this.#perform(this.#swim.handleSendError(node, this.#deps.clock.nowMs()))
+  }
+
+  #handleStreamError(reason: string, peer: string | undefined, thrown?: unknown): void {
+    if (isUndecryptable(thrown) && peer !== undefined) return this.#reportUnknownKey(peer)
+    this.#deps.log.debug({ from: peer, reason }, 'closed a stream')
+  }
+
+  async #exchange(to: Address, message: StreamMessage, timeoutMs: number): Promise<StreamMessage> {
+    try {
+      return await exchange(to, message, timeoutMs, this.#streamConfig, this.#stopping.signal)
+    } catch (thrown) {
+      if (isUndecryptable(thrown)) this.#reportUnknownKey(to.ip, true)
+      throw thrown
+    }
+  }
+
+  async #streamPing(to: Address, ping: Ping, timeoutMs: number): Promise<void> {
+    if ((await this.#pingOverTcp(to, ping, timeoutMs)) === 'answered')
+      this.#swim.handleStreamAck(ping.seqNo)
+  }
+
+  async #pingOverTcp(to: Address, ping: Ping, timeoutMs: number): Promise<PingResult> {
+    try {
+      const answer = await exchange(to, ping, timeoutMs, this.#streamConfig, this.#stopping.signal)
+      return answer.type === 'ack' && answer.seqNo === ping.seqNo ? 'answered' : 'refused'
+    } catch (thrown) {
+      const fields = { member: ping.node, at: formatAddress(to), reason: messageOf(thrown) }
+      this.#deps.log.debug(fields, 'no answer to a ping over TCP')
+      const { cause } = thrown as Error
+      if (isUndecryptable(thrown)) this.#reportUnknownKey(to.ip)
+      return hasCode(cause, 'ECONNREFUSED') ||
+        cause instanceof PacketRefusedError ||
+        isUndecryptable(thrown)
+        ? 'refused'
+        : 'silent'
+    }
+  }
+
+  async #backgroundPushPull(peer: Address, join: boolean, node: string | undefined): Promise<void> {
+    try {
+      await this.#pushPull(peer, join, node)
+    } catch (thrown) {
+      const fields = { member: node, reason: messageOf(thrown) }
+      if (!this.#stopping.signal.aborted)
+        this.#deps.log.info(fields, 'push/pull with a member failed; the next one uses another member')
+    }
+  }
+
+  async #waitForBroadcast(promise: Promise<void>, timeoutMs: number, message: string): Promise<void> {
+    const { signal } = this.#stopping
+    const timeoutError = (why: string) =>
+      new MemberlistTimeoutError(why === 'timeout' ? message : `${message}: stopped`)
+    await withTimeout(promise, { clock: this.#deps.clock, timeoutMs, signal, timeoutError })
+  }
+}

@@ -1,0 +1,64 @@
+import type { Socket } from 'node:dgram'
+import type { Address } from '../../../base/tools/index.ts'
+import type { OutgoingPacket } from '../swim-types.ts'
+import { openPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
+
+export interface PacketSocketConfig extends SealOptions {
+  /** @param retiredKey set if only this retired key could decrypt the packet */
+  readonly handlePacket: (
+    parts: Uint8Array[],
+    from: Address,
+    retiredKey: Uint8Array | undefined,
+  ) => void
+  readonly handleInvalid: (thrown: unknown, from: Address) => void
+  /** @param node the receiver's name, if it is a known member */
+  readonly handleSendError: (failure: unknown, node: string | undefined) => void
+}
+
+export class PacketSocket {
+  readonly #socket: Socket
+  readonly #config: PacketSocketConfig
+  #isStopped = false
+
+  constructor(socket: Socket, config: PacketSocketConfig) {
+    this.#socket = socket
+    this.#config = config
+    socket.on('message', (packet, { address: ip, port }) => this.#receive(packet, { ip, port }))
+    socket.on('error', failure => config.handleSendError(failure, undefined))
+  }
+
+  /** @param key used instead of the primary key */
+  send({ to, parts, crc, node }: OutgoingPacket, key?: Uint8Array): void {
+    if (this.#isStopped) return
+    const { handleSendError } = this.#config
+    try {
+      for (const packet of sealPacket(parts, { ...this.#config, crc, key })) {
+        this.#socket.send(packet, to.port, to.ip, failure => {
+          if (failure !== null) handleSendError(failure, node)
+        })
+      }
+    } catch (thrown) {
+      handleSendError(thrown, node)
+    }
+  }
+
+  /** The caller must then close the socket. */
+  stopSending(): void {
+    this.#isStopped = true
+  }
+
+  #receive(packet: Uint8Array, from: Address): void {
+    const { keyring, handlePacket, handleInvalid } = this.#config
+    let parts: Uint8Array[]
+    let retiredKey: Uint8Array | undefined
+    const onRetired = (key: Uint8Array) => {
+      retiredKey = key
+    }
+    try {
+      parts = openPacket(packet, { keyring, onRetired })
+    } catch (thrown) {
+      return handleInvalid(thrown, from)
+    }
+    handlePacket(parts, from, retiredKey)
+  }
+}

@@ -1,0 +1,74 @@
+import { createSocket, type Socket } from 'node:dgram'
+import { once } from 'node:events'
+import { type AddressInfo, createServer, isIPv6, type Server } from 'node:net'
+import { type Address, formatAddress, hasCode, messageOf } from '../../../base/tools/index.ts'
+import { StartError } from './errors.ts'
+
+/** The node's UDP and TCP sockets, which have the same port. */
+export interface GossipSockets {
+  readonly udp: Socket
+  readonly tcp: Server
+  readonly port: number
+}
+
+/** The system's default is too small for the packets that arrive after a network partition. */
+const RECEIVE_BUFFER_BYTES = 2 << 20
+/** Maximum number of open TCP connections. Node.js closes further ones at once. */
+const STREAMS_MAX = 512
+const PORT_TRIES = 20
+
+/** Opens both sockets. Port 0 means any port that is free for both. @throws StartError */
+export async function openSockets(bind: Address): Promise<GossipSockets> {
+  for (let tries = 1; ; tries++) {
+    const tcp = await listenTcp(bind)
+    const { port } = tcp.address() as AddressInfo
+    try {
+      return { tcp, udp: await listenUdp({ ip: bind.ip, port }), port }
+    } catch (failure) {
+      await closeServer(tcp)
+      if (bind.port !== 0 || tries >= PORT_TRIES) throw failure
+    }
+  }
+}
+
+/** Closes both sockets. Does not end open connections, but waits until they have ended. */
+export async function closeSockets({ udp, tcp }: GossipSockets): Promise<void> {
+  await Promise.all([closeServer(tcp), new Promise<void>(resolve => udp.close(() => resolve()))])
+}
+
+async function listenTcp(bind: Address): Promise<Server> {
+  const server = createServer({ noDelay: true })
+  server.maxConnections = STREAMS_MAX
+  try {
+    server.listen({ host: bind.ip, port: bind.port, backlog: 256 })
+    await once(server, 'listening')
+    return server
+  } catch (failure) {
+    throw listenError(bind, 'tcp', failure)
+  }
+}
+
+async function listenUdp(bind: Address): Promise<Socket> {
+  const type = isIPv6(bind.ip) ? 'udp6' : 'udp4'
+  const socket = createSocket({ type, recvBufferSize: RECEIVE_BUFFER_BYTES })
+  try {
+    socket.bind({ address: bind.ip, port: bind.port, exclusive: true })
+    await once(socket, 'listening')
+    return socket
+  } catch (failure) {
+    socket.close()
+    throw listenError(bind, 'udp', failure)
+  }
+}
+
+function listenError(bind: Address, protocol: 'tcp' | 'udp', cause: unknown): StartError {
+  const address = `${formatAddress(bind)} (${protocol})`
+  if (!hasCode(cause, 'EADDRINUSE'))
+    return new StartError(`cannot listen on ${address}: ${messageOf(cause)}`, { cause })
+  const help = 'stop the other agent or choose another address with -bind. To see who: ss -lnp'
+  return new StartError(`${address} is in use; ${help}`, { cause })
+}
+
+function closeServer(server: Server): Promise<void> {
+  return new Promise(resolve => void server.close(() => resolve()))
+}

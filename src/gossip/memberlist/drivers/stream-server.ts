@@ -1,0 +1,120 @@
+import type { Server, Socket } from 'node:net'
+import { limitConnections, messageOf } from '../../../base/tools/index.ts'
+import type { StreamMessage } from '../wire/messages.ts'
+import { StreamReader, StreamRefusedError } from '../wire/stream.ts'
+import { type StreamConfig, encodeStream } from './exchange.ts'
+
+/**
+ * Limits the received bytes of all open connections. A list of 10,000 members has about 2 MB.
+ */
+const PENDING_BYTES_MAX = 64 << 20
+
+export interface StreamResponse {
+  /** If undefined, the connection is closed without an answer. */
+  readonly answer?: StreamMessage | undefined
+  /** Called after the answer. The peer can no longer be told about an error. */
+  readonly afterAnswer?: () => void
+}
+
+export interface StreamServerConfig extends StreamConfig {
+  readonly timeoutMs: number
+  readonly isMember: (ip: string) => boolean
+  /** @param usesRetiredKey true if only a retired key could decrypt the message */
+  readonly handleMessage: (message: StreamMessage, usesRetiredKey: boolean) => StreamResponse
+  /** @param thrown the error, if the message could not be read */
+  readonly handleError: (reason: string, peer: string | undefined, thrown?: unknown) => void
+}
+
+/**
+ * Serves the TCP connections of other members. Each connection carries one message and at most
+ * one answer.
+ */
+export class StreamServer {
+  readonly #config: StreamServerConfig
+  /** The open connections, and the bytes that each has sent. */
+  readonly #sockets = new Map<Socket, number>()
+  #pendingBytes = 0
+
+  constructor(server: Server, config: StreamServerConfig) {
+    this.#config = config
+    limitConnections(server, config.isMember)
+    server.on('connection', socket => this.#accept(socket))
+    server.on('error', failure => config.handleError(failure.message, undefined))
+  }
+
+  /** Closes all connections. The caller closes the server. */
+  close(): void {
+    for (const socket of this.#sockets.keys()) socket.destroy()
+  }
+
+  #accept(socket: Socket): void {
+    const { keyring, clock, timeoutMs, handleError } = this.#config
+    let retiredKey: Uint8Array | undefined
+    const onRetired = (key: Uint8Array) => {
+      retiredKey = key
+    }
+    const reader = new StreamReader({ keyring, onRetired })
+    const peer = socket.remoteAddress
+    this.#sockets.set(socket, 0)
+    const deadline = clock.after(timeoutMs, () => socket.destroy())
+    socket.on('error', failure => handleError(failure.message, peer))
+    socket.on('close', () => {
+      deadline.cancel()
+      this.#forget(socket)
+    })
+    socket.on('data', chunk => {
+      this.#count(socket, chunk.length)
+      if (socket.destroyed) return
+      const message = this.#read(reader, chunk, socket)
+      if (socket.destroyed) return // the message was invalid
+      if (message !== undefined) this.#respond(socket, message, retiredKey)
+    })
+  }
+
+  /** Above the limit, closes the connection with the most bytes. So a flood does not stop a small message. */
+  #count(socket: Socket, bytes: number): void {
+    this.#sockets.set(socket, (this.#sockets.get(socket) ?? 0) + bytes)
+    this.#pendingBytes += bytes
+    if (this.#pendingBytes <= PENDING_BYTES_MAX) return
+    const [largest] = [...this.#sockets].reduce((a, b) => (b[1] > a[1] ? b : a))
+    this.#forget(largest)
+    this.#refuse(largest, 'too many bytes pending')
+  }
+
+  #forget(socket: Socket): void {
+    this.#pendingBytes -= this.#sockets.get(socket) ?? 0
+    this.#sockets.delete(socket)
+  }
+
+  #read(reader: StreamReader, chunk: Uint8Array, socket: Socket): StreamMessage | undefined {
+    try {
+      return reader.push(chunk)
+    } catch (thrown) {
+      const reason = messageOf(thrown)
+      this.#config.handleError(reason, socket.remoteAddress, thrown)
+      if (thrown instanceof StreamRefusedError)
+        socket.end(encodeStream({ type: 'err', error: reason }, this.#config))
+      else socket.destroy()
+      return undefined
+    }
+  }
+
+  /**
+   * @param retiredKey the key of the message, if it is a retired one. The answer uses it too
+   */
+  #respond(socket: Socket, message: StreamMessage, retiredKey: Uint8Array | undefined): void {
+    const { answer, afterAnswer } = this.#config.handleMessage(message, retiredKey !== undefined)
+    try {
+      if (answer === undefined) socket.end()
+      else socket.end(encodeStream(answer, { ...this.#config, key: retiredKey }))
+    } catch (thrown) {
+      this.#refuse(socket, messageOf(thrown))
+    }
+    afterAnswer?.()
+  }
+
+  #refuse(socket: Socket, reason: string): void {
+    this.#config.handleError(reason, socket.remoteAddress)
+    socket.destroy()
+  }
+}

@@ -1,0 +1,265 @@
+import type { Address } from '../../base/tools/index.ts'
+import type { QueuedTimer } from './timer-queue.ts'
+import {
+  addressOf,
+  answersStreamPings,
+  type MemberEntry,
+  isUp,
+  type Member,
+  sendsNacks,
+} from './member.ts'
+import type { Membership, SwimContext } from './membership.ts'
+import type { Ack, IndirectPing, Nack, Ping, PacketMessage } from './wire/messages.ts'
+import type { Sender } from './sender.ts'
+
+/**
+ * How long this node remembers members that have failed or left. Go's memberlist forgets them
+ * after 30 s. A peer that still lists them as alive can then bring them back with a push/pull.
+ * In 5 minutes, several push/pulls correct each peer's list, even with 200 members.
+ */
+const FORGET_AFTER_MS = 5 * 60_000
+
+interface AckHandler {
+  readonly onAck: (payload: Uint8Array | undefined, nowMs: number) => void
+  readonly onNack?: () => void
+}
+
+interface Probe {
+  readonly target: MemberEntry
+  /** The target's incarnation when the probe started. */
+  readonly incarnation: number
+  readonly ping: Ping
+  readonly startedAtMs: number
+  readonly deadlineMs: number
+  /** Ends the wait for a direct ack, then the whole probe. */
+  timer: QueuedTimer | undefined
+  hasAskedOthers: boolean
+  hasSendFailed: boolean
+  /** Number of members that will send a nack if the target does not answer them. */
+  nacksExpected: number
+  nacks: number
+  hasStreamAck: boolean
+}
+
+/** When `sendUntilAcked` sends again. In a LAN, 95 % of acks arrive within 30 ms. */
+const REPEAT_AFTER_MS = [30, 90, 200]
+/**
+ * Limits the pings that wait for an ack. Otherwise, a peer that requests many indirect pings
+ * could make this node flood another one.
+ */
+const ACK_HANDLERS_MAX = 4096
+
+/**
+ * Finds failed members. Probes one member at a time (SWIM §3.1). If the member does not ack a
+ * ping, this node asks other members to ping it, and also pings it over TCP.
+ */
+export class FailureDetector {
+  readonly #context: SwimContext
+  readonly #membership: Membership
+  readonly #sender: Sender
+  readonly #ackHandlers = new Map<number, AckHandler>()
+  #seqNo = 0
+  #probe: Probe | undefined
+  #isNextDue = false
+
+  constructor(context: SwimContext, membership: Membership, sender: Sender) {
+    this.#context = context
+    this.#membership = membership
+    this.#sender = sender
+  }
+
+  /** Starts the next probe. If a probe is still running, the next one starts when it ends. */
+  startProbe(nowMs: number): void {
+    if (this.#probe !== undefined) this.#isNextDue = true
+    else this.#probeNext(nowMs)
+  }
+
+  handleAck(ack: Ack, nowMs: number): void {
+    const handler = this.#ackHandlers.get(ack.seqNo)
+    if (handler === undefined) return
+    this.#ackHandlers.delete(ack.seqNo)
+    handler.onAck(ack.payload, nowMs)
+  }
+
+  handleNack(nack: Nack): void {
+    this.#ackHandlers.get(nack.seqNo)?.onNack?.()
+  }
+
+  handleStreamAck(seqNo: number): void {
+    if (this.#probe?.ping.seqNo === seqNo) this.#probe.hasStreamAck = true
+  }
+
+  /** If the member is being probed, others are asked at once to ping it. */
+  handleSendError(node: string, nowMs: number): void {
+    const probe = this.#probe
+    if (probe === undefined || probe.target.name !== node || probe.hasAskedOthers) return
+    probe.hasSendFailed = true
+    this.#context.timers.cancel(probe.timer)
+    this.#probeIndirectly(probe, nowMs)
+  }
+
+  /** Pings `target` for another member, and reports the result to that member. */
+  relayPing(request: IndirectPing, from: Address, target: Address, nowMs: number): void {
+    const { seqNo, sourceNode = '' } = request
+    const requester = this.#context.table.get(sourceNode)
+    const reply = (type: 'ack' | 'nack') =>
+      this.#sender.sendWithGossip(from, requester, { type, seqNo })
+    this.pingOnce(request.node, target, nowMs, {
+      onAck: () => reply('ack'),
+      onTimeout: () => {
+        if (request.nack) reply('nack')
+      },
+    })
+  }
+
+  /**
+   * Sends a message and a ping to a member. Repeats both up to 3 times, until the ping is
+   * acked.
+   * @param createMessage called for each packet, so that the newest data is sent
+   */
+  sendUntilAcked(member: Member, createMessage: () => PacketMessage, nowMs: number): void {
+    if (this.#ackHandlers.size >= ACK_HANDLERS_MAX) return
+    const { timers, config } = this.#context
+    const ping = this.#newPing(member.name)
+    const send = () => this.#sender.sendWithoutGossip(member, [ping, createMessage()])
+    const giveUp = () => void this.#ackHandlers.delete(ping.seqNo)
+    const repeatTimers = REPEAT_AFTER_MS.map(afterMs => timers.set(nowMs + afterMs, send))
+    const lastTimer = timers.set(nowMs + Math.max(...REPEAT_AFTER_MS) + config.probeTimeoutMs, giveUp)
+    const onAck = () => [...repeatTimers, lastTimer].forEach(timer => timers.cancel(timer))
+    this.#ackHandlers.set(ping.seqNo, { onAck })
+    send()
+  }
+
+  /** Pings a node, which can be dead or unknown to this node. */
+  pingOnce(
+    node: string,
+    to: Address,
+    nowMs: number,
+    { onAck, onTimeout }: { onAck?: () => void; onTimeout?: () => void } = {},
+  ): void {
+    if (this.#ackHandlers.size >= ACK_HANDLERS_MAX) return
+    const ping = this.#newPing(node)
+    const { timers, config, table } = this.#context
+    const timeout = timers.set(nowMs + config.probeTimeoutMs, () => {
+      this.#ackHandlers.delete(ping.seqNo)
+      onTimeout?.()
+    })
+    const cancelAndReport = () => {
+      timers.cancel(timeout)
+      onAck?.()
+    }
+    this.#ackHandlers.set(ping.seqNo, { onAck: cancelAndReport })
+    this.#sender.sendWithGossip(to, table.get(node), ping)
+  }
+
+  #probeNext(nowMs: number): void {
+    const target = this.#nextTarget(nowMs)
+    if (target === undefined) return
+    const { config, awareness, timers } = this.#context
+    const ping = this.#newPing(target.name)
+    const probe: Probe = {
+      target,
+      incarnation: target.incarnation,
+      ping,
+      startedAtMs: nowMs,
+      deadlineMs: nowMs + awareness.scaleInterval(config.probeIntervalMs),
+      timer: undefined,
+      hasAskedOthers: false,
+      hasSendFailed: false,
+      nacksExpected: 0,
+      nacks: 0,
+      hasStreamAck: false,
+    }
+    this.#probe = probe
+    this.#ackHandlers.set(ping.seqNo, {
+      onAck: (payload, atMs) => this.#handleProbeAck(probe, payload, atMs),
+      onNack: () => void probe.nacks++,
+    })
+    probe.timer = timers.set(nowMs + config.probeTimeoutMs, atMs => this.#probeIndirectly(probe, atMs))
+    this.#sendPing(probe)
+  }
+
+  /** Returns the member to probe next: first those whose names are in conflict. */
+  #nextTarget(nowMs: number): MemberEntry | undefined {
+    const { table, conflictingNames } = this.#context
+    const isTarget = (member: MemberEntry) => isUp(member) && !this.#membership.isLocal(member)
+    for (const name of conflictingNames) {
+      conflictingNames.delete(name)
+      const member = table.get(name)
+      if (member !== undefined && isTarget(member)) return member
+    }
+    const isReapable = (member: MemberEntry) =>
+      !isUp(member) &&
+      !this.#membership.isLocal(member) &&
+      nowMs - member.stateChangedAtMs > FORGET_AFTER_MS
+    return table.nextToProbe(isTarget, isReapable)
+  }
+
+  #sendPing({ target, ping }: Probe): void {
+    if (target.state === 'alive' || this.#context.config.buddySystem === false)
+      return this.#sender.sendWithGossip(addressOf(target), target, ping)
+    // Lifeguard's buddy system: the target learns at once that it is suspect, and can refute.
+    const { incarnation, name: node } = target
+    const from = this.#membership.local.name
+    this.#sender.sendWithoutGossip(target, [ping, { type: 'suspect', incarnation, node, from }])
+  }
+
+  #probeIndirectly(probe: Probe, nowMs: number): void {
+    const { table, config, timers } = this.#context
+    const { target, ping } = probe
+    probe.hasAskedOthers = true
+    const isHelper = (member: Member) =>
+      member.state === 'alive' && member.name !== target.name && !this.#membership.isLocal(member)
+    // Nacks only affect the health score, which stays 0 if `awarenessMaxMultiplier` is 1.
+    const usesNacks = config.awarenessMaxMultiplier > 1
+    for (const helper of table.randomMembers(config.indirectChecks, isHelper)) {
+      const nack = usesNacks && sendsNacks(helper)
+      if (nack) probe.nacksExpected++
+      const request = { ...ping, target: target.addr, port: target.port, nack }
+      this.#sender.sendWithGossip(addressOf(helper), helper, { ...request, type: 'indirectPing' })
+    }
+    probe.timer = timers.set(probe.deadlineMs, atMs => this.#handleDeadline(probe, atMs))
+    if (!answersStreamPings(target)) return
+    const timeoutMs = Math.max(1, probe.deadlineMs - nowMs)
+    this.#context.emit({ kind: 'stream-ping', to: addressOf(target), ping, timeoutMs })
+  }
+
+  #handleProbeAck(probe: Probe, payload: Uint8Array | undefined, nowMs: number): void {
+    this.#context.timers.cancel(probe.timer)
+    if (!probe.hasSendFailed) this.#context.awareness.improve()
+    this.#membership.confirmAddress(probe.target)
+    const rttMs = nowMs - probe.startedAtMs
+    // If others were asked, the ack can come from one of them, after more than a round trip.
+    if (!probe.hasAskedOthers)
+      this.#context.emit({ kind: 'ping-done', member: probe.target, rttMs, payload })
+    this.#endProbe(nowMs)
+  }
+
+  #handleDeadline(probe: Probe, nowMs: number): void {
+    this.#ackHandlers.delete(probe.ping.seqNo)
+    const { awareness, log } = this.#context
+    const { incarnation, target, nacks, nacksExpected } = probe
+    if (probe.hasStreamAck) {
+      awareness.improve()
+      log('warn', { member: target.name }, 'member answers on TCP but not on UDP; is UDP blocked?')
+    } else {
+      // If the helpers send no nacks either, the problem may be this node's own network.
+      awareness.worsen(nacksExpected === 0 ? 1 : Math.max(0, nacksExpected - nacks))
+      this.#membership.handleFailedProbe(target, incarnation, nowMs)
+    }
+    this.#endProbe(nowMs)
+  }
+
+  #endProbe(nowMs: number): void {
+    this.#probe = undefined
+    if (!this.#isNextDue) return
+    this.#isNextDue = false
+    this.#probeNext(nowMs)
+  }
+
+  #newPing(node: string): Ping {
+    this.#seqNo = (this.#seqNo + 1) >>> 0
+    const { addr: sourceAddr, port: sourcePort, name: sourceNode } = this.#membership.local
+    return { type: 'ping', seqNo: this.#seqNo, node, sourceAddr, sourcePort, sourceNode }
+  }
+}

@@ -1,0 +1,304 @@
+import { assert, ipFromBytes, type LogFields } from '../../base/tools/index.ts'
+import type { TimerQueue } from './timer-queue.ts'
+import type { Awareness } from './awareness.ts'
+import type { BroadcastQueue } from './broadcast-queue.ts'
+import type { Effect, SwimConfig } from './swim-types.ts'
+import {
+  type MemberInfo,
+  type MemberEntry,
+  isUp,
+  type Member,
+  META_BYTES_MAX,
+  NAME_LENGTH_MAX,
+  sameBytes,
+  sameVersions,
+} from './member.ts'
+import type { SwimTable } from './swim-table.ts'
+import {
+  type Alive,
+  type Dead,
+  MEMBER_STATES,
+  type PacketMessage,
+  type PushPullNode,
+  type Suspect,
+} from './wire/messages.ts'
+import { Suspicion, suspicionTimes } from './suspicion.ts'
+import { areValidVersions } from './version-check.ts'
+
+/** Data and functions that the parts of one `Swim` share. */
+export interface SwimContext {
+  readonly config: SwimConfig
+  readonly table: SwimTable
+  readonly queue: BroadcastQueue
+  readonly awareness: Awareness
+  readonly timers: TimerQueue
+  /** Names that two addresses announce. The members with these names are probed next. */
+  readonly conflictingNames: Set<string>
+  readonly encode: (message: PacketMessage) => Uint8Array
+  /** Returns a shared object with the same fields, to save memory. */
+  readonly intern: (info: MemberInfo) => MemberInfo
+  readonly emit: (effect: Effect) => void
+  readonly log: (level: 'info' | 'warn', fields: LogFields, sentence: string) => void
+}
+
+const U32_MAX = 0xffff_ffff
+
+/** The fields that an alive message and an entry of a push/pull have in common. */
+type AliveFields = Omit<Alive, 'type' | 'node'>
+
+/** Applies messages about members. Refutes wrong ones about this node (SWIM §4.2). */
+export class Membership {
+  readonly #context: SwimContext
+  readonly local: MemberEntry
+  isLeaving = false
+
+  constructor(context: SwimContext, nowMs: number) {
+    this.#context = context
+    const { config } = context
+    const ip = ipFromBytes(config.addr)
+    assert(ip !== undefined, 'the advertised address has 4 or 16 bytes')
+    const { name, addr, port, meta, vsn } = config
+    this.local = context.table.add(context.intern({ name, addr, ip, port, meta, vsn }), nowMs)
+    this.announceSelf(nowMs)
+  }
+
+  isLocal({ name }: Member): boolean {
+    return name === this.#context.config.name
+  }
+
+  addAlive(others: Iterable<Member>, nowMs: number): void {
+    const { table, intern } = this.#context
+    for (const { name, addr, ip, port, meta, vsn, incarnation } of others) {
+      if (table.get(name) !== undefined) continue // for example this node itself
+      const member = table.add(intern({ name, addr, ip, port, meta, vsn }), nowMs)
+      member.incarnation = incarnation
+      member.setState('alive', nowMs)
+    }
+  }
+
+  ownAliveMessage(): Alive {
+    const { name: node, addr, port, meta, vsn, incarnation } = this.local
+    return { type: 'alive', incarnation, node, addr, port, meta, vsn }
+  }
+
+  /** Gossips that this node is alive. Calls `done` when the message was sent often enough. */
+  announceSelf(nowMs: number, done?: () => void): void {
+    const isJoin = !isUp(this.local) // a new entry of the table is `dead`
+    this.#gossipOwnAlive(this.local.incarnation, nowMs, done)
+    this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member: this.local })
+  }
+
+  setMeta(meta: Uint8Array): void {
+    this.local.info = this.#context.intern({ ...this.local.info, meta })
+  }
+
+  /** Gossips that this node leaves, and then emits `left`. Stops refuting at once. */
+  leave(nowMs: number): void {
+    if (this.isLeaving) return
+    this.isLeaving = true
+    this.handleDead(leaveMessage(this.local), nowMs)
+  }
+
+  handleAlive(alive: Alive, nowMs: number): void {
+    if (this.#canChangeMember(alive.node, alive)) this.#applyAlive(alive, nowMs)
+  }
+
+  handleSuspect(suspect: Suspect, nowMs: number): void {
+    const { table, config, log } = this.#context
+    const { node, from, incarnation } = suspect
+    const member = table.get(node)
+    if (member === undefined || incarnation < member.incarnation) return
+    if (member.state === 'suspect') return this.#confirmSuspicion(member, suspect, nowMs)
+    if (member.state !== 'alive') return
+    if (this.isLocal(member)) return this.#refute(incarnation, nowMs)
+    this.#broadcast(node, suspect)
+    member.incarnation = incarnation
+    member.setState('suspect', nowMs)
+    member.suspicion = new Suspicion(from, suspicionTimes(table.size, config), nowMs)
+    this.#setSuspicionTimer(member, member.suspicion, nowMs)
+    log('info', { member: node, from, incarnation }, 'member is suspect')
+  }
+
+  handleDead(dead: Dead, nowMs: number): void {
+    const { table, emit } = this.#context
+    const member = table.get(dead.node)
+    if (member === undefined || dead.incarnation < member.incarnation) return
+    this.#endSuspicion(member)
+    if (!isUp(member)) return
+    const isSelf = this.isLocal(member)
+    if (isSelf && !this.isLeaving) return this.#refute(dead.incarnation, nowMs)
+    this.#broadcast(member.name, dead, isSelf ? () => emit({ kind: 'left' }) : undefined)
+    member.incarnation = dead.incarnation
+    const hasLeft = dead.node === dead.from // see `leaveMessage`
+    member.setState(hasLeft ? 'left' : 'dead', nowMs)
+    emit({ kind: 'changed', change: 'leave', member })
+  }
+
+  /**
+   * Applies an entry of a peer's list. The state `dead` only makes the member suspect,
+   * because the peer can be wrong.
+   */
+  mergeNode(entry: PushPullNode, nowMs: number): void {
+    const { name: node, incarnation } = entry
+    const state = MEMBER_STATES[entry.state]
+    if (state === 'alive') {
+      // Most entries say nothing new. No message object is created for them.
+      if (this.#canChangeMember(node, entry)) this.#applyAlive({ type: 'alive', node, ...entry }, nowMs)
+    } else if (state === 'suspect' || state === 'dead') {
+      // As in Go's memberlist, this node is the accuser, and not the peer.
+      this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
+    } else if (state === 'left') this.handleDead(leaveMessage(entry), nowMs)
+  }
+
+  #canChangeMember(node: string, alive: AliveFields): boolean {
+    const member = this.#context.table.get(node)
+    if (member === undefined) return isValid(node, alive)
+    if (this.isLeaving && this.isLocal(member)) return false
+    // A node that has restarted at another address counts its incarnations from 1 again.
+    return (!this.#isOld(member, alive) || this.#hasOtherAddress(member, alive)) && isValid(node, alive)
+  }
+
+  #isOld(member: Member, { incarnation }: AliveFields): boolean {
+    const mayNeedRefutation = incarnation === member.incarnation && this.isLocal(member)
+    return incarnation <= member.incarnation && !mayNeedRefutation
+  }
+
+  #hasOtherAddress(member: Member, { addr, port }: AliveFields): boolean {
+    return member.port !== this.#portOrDefault(port) || !sameBytes(member.addr, addr)
+  }
+
+  #portOrDefault(port: number): number {
+    return port === 0 ? this.#context.config.port : port
+  }
+
+  #applyAlive(alive: Alive, nowMs: number): void {
+    const { table, config } = this.#context
+    const existing = table.get(alive.node)
+    if (existing === undefined && table.size >= config.membersMax) return
+    const member = existing ?? table.add(this.#toInfo(alive), nowMs)
+    const hasOtherAddress = this.#hasOtherAddress(member, alive)
+    if (hasOtherAddress && !this.#mayChangeAddress(member)) return this.#reportConflict(member, alive)
+    if (!hasOtherAddress && this.#isOld(member, alive)) return
+    this.#endSuspicion(member)
+    if (this.isLocal(member)) this.#refuteWrongAlive(alive, nowMs)
+    else this.#updateMember(member, alive, nowMs)
+  }
+
+  #toInfo({ node: name, addr, port, meta, vsn }: Alive): MemberInfo {
+    const ip = ipFromBytes(addr)
+    assert(ip !== undefined && vsn !== undefined, 'only a valid alive message is applied')
+    return this.#context.intern({ name, addr, ip, port: this.#portOrDefault(port), meta, vsn })
+  }
+
+  /**
+   * A name can move to another address if its member is dead, has left, or did not answer this
+   * node's last probe, for example after a container has restarted on another host. Nobody can
+   * steal the name of a member that answers.
+   */
+  #mayChangeAddress(member: MemberEntry): boolean {
+    if (this.isLocal(member)) return false
+    return !isUp(member) || (member.state === 'suspect' && member.hasFailedLastProbe)
+  }
+
+  /**
+   * Reports that another address announces a member's name. The member is then probed next.
+   */
+  #reportConflict(existing: MemberEntry, alive: Alive): void {
+    if (!this.isLocal(existing)) {
+      existing.conflictingAlive = alive
+      this.#context.conflictingNames.add(existing.name)
+    }
+    const other = { ip: ipFromBytes(alive.addr) ?? '', port: this.#portOrDefault(alive.port) }
+    this.#context.emit({ kind: 'conflict', existing, other })
+  }
+
+  #refuteWrongAlive(alive: Alive, nowMs: number): void {
+    const { incarnation, meta, vsn } = this.local
+    const isSame =
+      alive.vsn !== undefined && sameVersions(alive.vsn, vsn) && sameBytes(alive.meta, meta)
+    if (alive.incarnation !== incarnation || !isSame) this.#refute(alive.incarnation, nowMs)
+  }
+
+  /** Ends a name conflict, after an ack or an alive message has confirmed the address. */
+  confirmAddress(member: MemberEntry): void {
+    member.hasFailedLastProbe = false
+    member.conflictingAlive = undefined
+    this.#context.conflictingNames.delete(member.name)
+  }
+
+  /** Makes the member suspect. If another address announces its name, the name moves there. */
+  handleFailedProbe(member: MemberEntry, incarnation: number, nowMs: number): void {
+    const { name: node, conflictingAlive } = member
+    member.hasFailedLastProbe = true
+    this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
+    if (conflictingAlive !== undefined) this.handleAlive(conflictingAlive, nowMs)
+  }
+
+  #updateMember(member: MemberEntry, alive: Alive, nowMs: number): void {
+    this.confirmAddress(member)
+    const isJoin = !isUp(member)
+    const isUpdate = this.#hasOtherAddress(member, alive) || !sameBytes(member.meta, alive.meta)
+    this.#broadcast(member.name, alive)
+    member.incarnation = alive.incarnation
+    member.info = this.#toInfo(alive)
+    if (member.state !== 'alive') member.setState('alive', nowMs)
+    if (isJoin || isUpdate)
+      this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member })
+  }
+
+  /** Refutes a message about this node: gossips `alive` with a higher incarnation. */
+  #refute(accusedIncarnation: number, nowMs: number): void {
+    this.#context.awareness.worsen(1)
+    this.#gossipOwnAlive(Math.max(this.local.incarnation, accusedIncarnation), nowMs)
+  }
+
+  #gossipOwnAlive(highestIncarnation: number, nowMs: number, done?: () => void): void {
+    this.local.incarnation = Math.min(highestIncarnation + 1, U32_MAX)
+    if (this.local.state !== 'alive') this.local.setState('alive', nowMs)
+    this.#broadcast(this.local.name, this.ownAliveMessage(), done)
+  }
+
+  #confirmSuspicion(member: MemberEntry, suspect: Suspect, nowMs: number): void {
+    const { suspicion } = member
+    if (suspicion === undefined || !suspicion.confirm(suspect.from)) return
+    this.#broadcast(suspect.node, suspect)
+    this.#setSuspicionTimer(member, suspicion, nowMs)
+  }
+
+  /**
+   * The timer is never due in the past, because `Swim` would then assume that the process was
+   * suspended.
+   */
+  #setSuspicionTimer(member: MemberEntry, suspicion: Suspicion, nowMs: number): void {
+    const { timers, log } = this.#context
+    timers.cancel(suspicion.timer)
+    suspicion.timer = timers.set(Math.max(nowMs, suspicion.dueMs()), atMs => {
+      if (member.state !== 'suspect') return
+      const { incarnation, name: node } = member
+      const afterMs = Math.round(atMs - suspicion.startedAtMs)
+      log('info', { member: node, afterMs }, 'suspect did not refute in time; it is dead')
+      this.handleDead({ type: 'dead', incarnation, node, from: this.local.name }, atMs)
+    })
+  }
+
+  #endSuspicion(member: MemberEntry): void {
+    if (member.suspicion === undefined) return
+    this.#context.timers.cancel(member.suspicion.timer)
+    member.suspicion = undefined
+  }
+
+  #broadcast(key: string, message: PacketMessage, done?: () => void): void {
+    this.#context.queue.add({ key, message: this.#context.encode(message), done })
+  }
+}
+
+/** A node that leaves sends a `dead` message about itself, so `from` equals `node`. */
+export function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
+  return { type: 'dead', incarnation, node: name, from: name }
+}
+
+function isValid(node: string, { vsn, meta, addr }: AliveFields): boolean {
+  if (vsn === undefined || !areValidVersions(vsn)) return false
+  if (node.length === 0 || node.length > NAME_LENGTH_MAX) return false
+  return meta.length <= META_BYTES_MAX && ipFromBytes(addr) !== undefined
+}

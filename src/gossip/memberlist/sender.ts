@@ -1,0 +1,56 @@
+import type { Address } from '../../base/tools/index.ts'
+import { retransmitLimit } from './broadcast-queue.ts'
+import type { Delegate } from './swim-types.ts'
+import { addressOf, type Member, understandsCrc } from './member.ts'
+import type { SwimContext } from './membership.ts'
+import type { PacketMessage } from './wire/messages.ts'
+import { COMPOUND_HEADER_BYTES, COMPOUND_PART_BYTES, PACKET_BYTES_MAX } from './wire/packet.ts'
+
+/** Builds packets and emits them as `send` effects. */
+export class Sender {
+  readonly #context: SwimContext
+  readonly #delegate: Delegate
+
+  constructor(context: SwimContext, delegate: Delegate) {
+    this.#context = context
+    this.#delegate = delegate
+  }
+
+  /** Sends a message and as much gossip as fits. @param member the receiver, if it is known */
+  sendWithGossip(to: Address, member: Member | undefined, message: PacketMessage): void {
+    const first = this.#context.encode(message)
+    this.#send(to, member, [first, ...this.#takeGossip(PACKET_BYTES_MAX - first.length)])
+  }
+
+  sendWithoutGossip(member: Member, messages: readonly PacketMessage[]): void {
+    this.#send(addressOf(member), member, messages.map(this.#context.encode))
+  }
+
+  /** Sends gossip. @returns false if there is none to send */
+  sendGossip(member: Member): boolean {
+    const parts = this.#takeGossip(PACKET_BYTES_MAX)
+    if (parts.length === 0) return false
+    this.#send(addressOf(member), member, parts)
+    return true
+  }
+
+  #send(to: Address, member: Member | undefined, parts: readonly Uint8Array[]): void {
+    const crc = member !== undefined && understandsCrc(member)
+    this.#context.emit({ kind: 'send', to, parts, crc, node: member?.name })
+  }
+
+  /** Takes messages about members first, then the messages of the delegate. */
+  #takeGossip(bytesMax: number): Uint8Array[] {
+    const { queue, config, table } = this.#context
+    const budget = bytesMax - COMPOUND_HEADER_BYTES - config.packetOverheadBytes
+    if (budget <= 0) return []
+    const limit = retransmitLimit(config.retransmitMult, table.size)
+    const parts = queue.fill(COMPOUND_PART_BYTES, budget, limit)
+    const used = parts.reduce((sum, part) => sum + part.length + COMPOUND_PART_BYTES, 0)
+    const free = budget - used
+    const overhead = COMPOUND_PART_BYTES + 1 // one byte for the type of the message
+    if (free <= overhead) return parts
+    const bodies = this.#delegate.broadcasts(overhead, free)
+    return [...parts, ...bodies.map(body => this.#context.encode({ type: 'user', body }))]
+  }
+}

@@ -1,0 +1,85 @@
+import type { Address, LogFields } from '../../base/tools/index.ts'
+import type { Member, MemberInfo } from './member.ts'
+import type { Ping } from './wire/messages.ts'
+import type { Timing } from './profiles.ts'
+
+/** Encoded messages to send in one packet. */
+export interface OutgoingPacket {
+  readonly to: Address
+  readonly parts: readonly Uint8Array[]
+  /** True if the packet gets a checksum. Old members do not understand it. */
+  readonly crc: boolean
+  /** The receiver's name, if it is a member. For `Swim.handleSendError`. */
+  readonly node?: string | undefined
+}
+
+/** An action that `Swim` wants its driver to carry out. */
+export type Effect =
+  | ({ readonly kind: 'send' } & OutgoingPacket)
+  /** Send this ping over TCP. If it is acked, call `Swim.handleStreamAck`. */
+  | {
+      readonly kind: 'stream-ping'
+      readonly to: Address
+      readonly ping: Ping
+      readonly timeoutMs: number
+    }
+  /** Exchange member lists with a peer (push/pull), and pass its answer to `Swim.merge`. */
+  | {
+      readonly kind: 'push-pull'
+      readonly peer: Address
+      /** False for the regular push/pull. */
+      readonly join: boolean
+      readonly node: string | undefined
+    }
+  | { readonly kind: 'changed'; readonly change: MemberChange; readonly member: Member }
+  /** Pass this message to the delegate. */
+  | { readonly kind: 'user'; readonly body: Uint8Array }
+  /** A node at the address `other` announces the name of the member `existing`. */
+  | { readonly kind: 'conflict'; readonly existing: Member; readonly other: Address }
+  /** The member has acked a probe. `payload` is from its `Delegate.ackPayload`. */
+  | {
+      readonly kind: 'ping-done'
+      readonly member: Member
+      readonly rttMs: number
+      readonly payload: Uint8Array | undefined
+    }
+  /**
+   * `Memberlist.updateMeta` can resolve: the message with the new metadata was gossiped often
+   * enough or replaced by a newer one, or this node is alone or leaving.
+   */
+  | { readonly kind: 'announced'; readonly updateNumber: number }
+  /** This node has left: its leave message was sent often enough. */
+  | { readonly kind: 'left' }
+  | {
+      readonly kind: 'log'
+      readonly level: 'info' | 'warn'
+      readonly fields: LogFields
+      readonly sentence: string
+    }
+
+/** `leave`: the member has left or is dead. */
+export type MemberChange = 'join' | 'leave' | 'update'
+
+/** Implemented by Serf, the layer above, which adds its data to messages. Must not throw. */
+export interface Delegate {
+  /** Returns data to send with every ack. Serf sends its network coordinate. */
+  ackPayload(): Uint8Array | undefined
+  /** Returns messages that fit into `budget` bytes. Each takes `overhead` additional bytes. */
+  broadcasts(overhead: number, budget: number): Uint8Array[]
+  /** Returns the number of user messages that wait for gossip. */
+  queued(): number
+  /** Returns data to send with every push/pull. */
+  localState(join: boolean): Uint8Array
+}
+
+export interface SwimConfig extends Timing, Omit<MemberInfo, 'ip'> {
+  /** Number of bytes that encryption adds to each packet. */
+  readonly packetOverheadBytes: number
+  /** With this many members in the table, new ones are ignored. */
+  readonly membersMax: number
+  /**
+   * Lifeguard's buddy system: a ping to a suspect also tells it about the suspicion. Default
+   * true. The simulator turns it off to compare Lifeguard with plain SWIM.
+   */
+  readonly buddySystem?: boolean
+}

@@ -1,0 +1,83 @@
+import { timingSafeEqual } from 'node:crypto'
+import { MusterError } from '../../../base/tools/index.ts'
+
+/** The keyring refused a change. Its keys are unchanged. */
+export class KeyringError extends MusterError {
+  readonly code = 'MEMBERLIST_KEYRING'
+}
+
+/**
+ * The AES keys of a cluster. The first one is the primary key, which encrypts. All keys can
+ * decrypt, so members can change to a new key one after the other. Without keys, encryption is
+ * off.
+ */
+export class Keyring {
+  #keys: readonly Uint8Array[] = []
+  #retired: readonly Uint8Array[] = []
+
+  /** @throws KeyringError unless each key has 16, 24 or 32 bytes. Duplicates are dropped. */
+  constructor(keys: readonly Uint8Array[]) {
+    for (const key of keys) this.install(key)
+  }
+
+  get primary(): Uint8Array | undefined {
+    return this.#keys[0]
+  }
+
+  get keys(): readonly Uint8Array[] {
+    return this.#keys
+  }
+
+  /**
+   * Removed keys that can still decrypt, oldest first. They are not in `keys`. A member that
+   * was down during a key rotation only has such a key, and gets the new keys encrypted with
+   * it.
+   */
+  get retired(): readonly Uint8Array[] {
+    return this.#retired
+  }
+
+  has(key: Uint8Array): boolean {
+    return this.#keys.some(other => isSameKey(other, key))
+  }
+
+  /** Adds a key at the end. A key that is already installed keeps its place. */
+  install(key: Uint8Array): void {
+    if (!KEY_LENGTHS.includes(key.length)) throw new KeyringError('key size must be 16, 24 or 32 bytes')
+    if (!this.has(key)) this.#keys = [...this.#keys, new Uint8Array(key)]
+    this.dropRetired(key)
+  }
+
+  /** Makes an installed key the primary key. */
+  use(key: Uint8Array): void {
+    const installed = this.#keys.find(other => isSameKey(other, key))
+    if (installed === undefined) throw new KeyringError('Requested key is not in the keyring')
+    this.#keys = [installed, ...this.#keys.filter(other => other !== installed)]
+  }
+
+  /** Removes a key. An unknown key is ignored. @throws KeyringError for the primary key */
+  remove(key: Uint8Array): void {
+    if (this.primary !== undefined && isSameKey(this.primary, key))
+      throw new KeyringError('Removing the primary key is not allowed')
+    this.#keys = this.#keys.filter(other => !isSameKey(other, key))
+  }
+
+  /** Removes a key, but still decrypts with it. @throws KeyringError for the primary key */
+  retire(key: Uint8Array): void {
+    this.remove(key)
+    this.dropRetired(key) // so that the key becomes the newest one
+    this.#retired = [...this.#retired, new Uint8Array(key)].slice(-RETIRED_MAX)
+  }
+
+  dropRetired(key: Uint8Array): void {
+    this.#retired = this.#retired.filter(other => !isSameKey(other, key))
+  }
+}
+
+const KEY_LENGTHS = [16, 24, 32]
+/** Limits the work: all retired keys are tried for a message that no other key can decrypt. */
+const RETIRED_MAX = 8
+
+function isSameKey(a: Uint8Array, b: Uint8Array): boolean {
+  return a.length === b.length && timingSafeEqual(a, b)
+}

@@ -1,0 +1,273 @@
+import {
+  CodecError,
+  concat,
+  decodeMsgpack,
+  encodeMsgpack,
+  lzwCompress,
+  lzwDecompress,
+  NeedMoreError,
+  wire,
+} from '../../../base/codec/index.ts'
+
+const { bool, emptyAsNil, int, omittable, optional, record, text, uint } = wire
+const [u8, u16, u32] = [uint(0xff), uint(0xffff), uint(0xffff_ffff)]
+/** Copies the bytes when decoding, so that a message does not keep its packet in memory. */
+const bytes: wire.WireType<Uint8Array> = {
+  encode: value => value,
+  decode: field => new Uint8Array(wire.bytes.decode(field)),
+}
+
+export const MessageType = {
+  ping: 0,
+  indirectPing: 1,
+  ack: 2,
+  suspect: 3,
+  alive: 4,
+  dead: 5,
+  pushPull: 6,
+  compound: 7,
+  user: 8,
+  compress: 9,
+  encrypt: 10,
+  nack: 11,
+  crc: 12,
+  err: 13,
+} as const
+
+/**
+ * The minimum, maximum and current version of memberlist's protocol, then the same three of
+ * the delegate's.
+ */
+export type Versions = readonly [number, number, number, number, number, number]
+
+/** Undefined unless there are six bytes, because forwarding fewer would crash old peers. */
+const versions: wire.WireType<Versions | undefined> = {
+  encode(value) {
+    if (value === undefined) throw new CodecError('the member has no protocol versions')
+    return Uint8Array.from(value)
+  },
+  decode(field) {
+    const numbers = Array.from(wire.bytes.decode(field))
+    return numbers.length === 6 ? (numbers as unknown as Versions) : undefined
+  },
+}
+
+/** Where to send the answer to a ping. Very old peers leave out these fields. */
+const source = {
+  sourceAddr: ['SourceAddr', omittable(bytes)],
+  sourcePort: ['SourcePort', omittable(u16)],
+  sourceNode: ['SourceNode', omittable(text)],
+} as const
+/** An IP address as 4 or 16 bytes. Peers compare the bytes, so forward them unchanged. */
+const address = ['Addr', bytes] as const
+/** 0 means the same port as the receiver's own. */
+const port = ['Port', u16] as const
+const incarnation = ['Incarnation', u32] as const
+const meta = ['Meta', emptyAsNil(bytes)] as const
+const suspectOrDead = record({ incarnation, node: ['Node', text], from: ['From', text] })
+
+/** The messages that consist of one record. The fields have the order of Go's memberlist. */
+const RECORDS = {
+  /** `node`: the name of the node that must answer. If it is empty, any node answers. */
+  ping: record({ seqNo: ['SeqNo', u32], node: ['Node', text], ...source }),
+  /** `target`: the address to ping. `nack`: true to get a nack if it does not ack. */
+  indirectPing: record({
+    seqNo: ['SeqNo', u32],
+    target: ['Target', bytes],
+    port,
+    node: ['Node', text],
+    nack: ['Nack', bool],
+    ...source,
+  }),
+  ack: record({ seqNo: ['SeqNo', u32], payload: ['Payload', optional(bytes)] }),
+  nack: record({ seqNo: ['SeqNo', u32] }),
+  suspect: suspectOrDead,
+  /** `from`: the member that reports the death. If it equals `node`, the member has left. */
+  dead: suspectOrDead,
+  alive: record({
+    incarnation,
+    node: ['Node', text],
+    addr: address,
+    port,
+    meta,
+    vsn: ['Vsn', versions],
+  }),
+  err: record({ error: ['Error', text] }),
+}
+type Messages = { [T in keyof typeof RECORDS]: { readonly type: T } & wire.TypeOf<(typeof RECORDS)[T]> }
+export type Ping = Messages['ping']
+export type IndirectPing = Messages['indirectPing']
+export type PingSource = Pick<Ping, 'sourceAddr' | 'sourcePort' | 'sourceNode'>
+export type Ack = Messages['ack']
+export type Nack = Messages['nack']
+export type Suspect = Messages['suspect']
+export type Dead = Messages['dead']
+export type Alive = Messages['alive']
+export type User = { readonly type: 'user'; readonly body: Uint8Array }
+
+const pushPullHeader = record({
+  nodeCount: ['Nodes', int],
+  userStateBytes: ['UserStateLen', int],
+  join: ['Join', bool],
+})
+/** The states by their number in a push/pull. Entries with other numbers are ignored. */
+export const MEMBER_STATES = ['alive', 'suspect', 'dead', 'left'] as const
+const pushPullNode = record({
+  name: ['Name', text],
+  addr: address,
+  port,
+  meta,
+  incarnation,
+  state: ['State', int],
+  vsn: ['Vsn', versions],
+})
+const userHeader = record({ bytes: ['UserMsgLen', int] })
+/** The only compression algorithm of memberlist. */
+const LZW = 0
+const compressed = record({ algorithm: ['Algo', u8], content: ['Buf', wire.bytes] })
+
+export type PushPullNode = wire.TypeOf<typeof pushPullNode>
+export interface PushPull {
+  readonly type: 'pushPull'
+  readonly join: boolean
+  readonly nodes: readonly PushPullNode[]
+  /** Data of the delegate. Empty if there is none. */
+  readonly userState: Uint8Array
+}
+
+export type PacketMessage = Exclude<Messages[keyof Messages], { type: 'err' }> | User
+export type StreamMessage = Ping | Ack | PushPull | User | Messages['err']
+
+/**
+ * Encodes a message: the type byte, then msgpack in the old dialect, which every Serf release
+ * can read. For TCP, use `encodeStreamMessage`. Leaves out the members of a push/pull that
+ * have no versions, because Serf would refuse the whole list.
+ * @throws CodecError for an alive message without versions
+ */
+export function encodeMessage(message: PacketMessage | StreamMessage): Uint8Array {
+  const { type } = message
+  if (type === 'user') return concat([Uint8Array.of(MessageType.user), message.body])
+  if (type !== 'pushPull') {
+    const fields = (RECORDS[type] as wire.WireType<unknown>).encode(message)
+    return encodeMsgpack(fields, 'old', MessageType[type])
+  }
+  const { join, userState } = message
+  const nodes = message.nodes.filter(({ vsn }) => vsn !== undefined)
+  const header = pushPullHeader.encode({
+    join,
+    nodeCount: nodes.length,
+    userStateBytes: userState.length,
+  })
+  const entries = nodes.map(node => encodeMsgpack(pushPullNode.encode(node), 'old'))
+  return concat([encodeMsgpack(header, 'old', MessageType.pushPull), ...entries, userState])
+}
+
+/** Encodes a message for TCP. There, the body of a user message follows its length. */
+export function encodeStreamMessage(message: StreamMessage): Uint8Array {
+  if (message.type !== 'user') return encodeMessage(message)
+  const header = userHeader.encode({ bytes: message.body.length })
+  return concat([encodeMsgpack(header, 'old', MessageType.user), message.body])
+}
+
+/**
+ * Decodes one message of a packet. Like Go's codecs, it skips unknown fields, reads missing
+ * fields as zero, and ignores bytes after the record.
+ * @throws CodecError
+ */
+export function decodeMessage(part: Uint8Array): PacketMessage {
+  const type = typeOf(part)
+  if (type === 'user') return { type, body: new Uint8Array(part.subarray(1)) }
+  // `err` is a record too, but only sent over TCP.
+  if (type === 'err' || !isRecord(type))
+    throw new CodecError(`msg type (${part[0] ?? 'none'}) not supported`)
+  return decodeRecord(type, part) as PacketMessage
+}
+
+/** memberlist's limit for the delegate's state and for user messages. */
+const USER_BYTES_MAX = 20 << 20
+/** Limits the memory for a push/pull: an empty entry has 1 byte, but its object has 200. */
+const NODES_MAX = 1 << 16
+
+/**
+ * Decodes a message from a stream while it arrives. Each entry of a push/pull is decoded only
+ * once, even if the message arrives in many chunks.
+ */
+export class StreamMessageDecoder {
+  /** A push/pull is already decoded up to this position. */
+  #position = 1
+  #header: wire.TypeOf<typeof pushPullHeader> | undefined
+  readonly #nodes: PushPullNode[] = []
+
+  /**
+   * @param message all bytes that have arrived, including those of earlier calls
+   * @throws NeedMoreError if the message is not complete yet; CodecError if it is invalid
+   */
+  decode(message: Uint8Array): StreamMessage {
+    const type = typeOf(message)
+    if (type === 'ping' || type === 'ack' || type === 'err')
+      return decodeRecord(type, message) as StreamMessage
+    if (type === 'user') {
+      const { value, end } = decodeMsgpack(message, 1)
+      const length = userHeader.decode(value).bytes
+      checkLimit('user message length', length, USER_BYTES_MAX)
+      return { type, body: bytesAt(message, end, length) }
+    }
+    if (type !== 'pushPull') throw new CodecError(`Received invalid msgType (${message[0] ?? 'none'})`)
+    this.#header ??= this.#decodeNext(pushPullHeader, message)
+    const { join, nodeCount, userStateBytes } = this.#header
+    checkLimit('number of nodes in header', nodeCount, NODES_MAX)
+    checkLimit('user state length', userStateBytes, USER_BYTES_MAX)
+    while (this.#nodes.length < nodeCount) this.#nodes.push(this.#decodeNext(pushPullNode, message))
+    return {
+      type,
+      join,
+      nodes: this.#nodes,
+      userState: bytesAt(message, this.#position, userStateBytes),
+    }
+  }
+
+  #decodeNext<T>(type: wire.WireType<T>, message: Uint8Array): T {
+    const { value, end } = decodeMsgpack(message, this.#position)
+    this.#position = end
+    return type.decode(value)
+  }
+}
+
+/** Returns a message of type `compress` that contains `message`. */
+export function compress(message: Uint8Array): Uint8Array {
+  const fields = compressed.encode({ algorithm: LZW, content: lzwCompress(message) })
+  return encodeMsgpack(fields, 'old', MessageType.compress)
+}
+
+/** @throws CodecError if it is invalid or too long; NeedMoreError if bytes are missing */
+export function decompress(message: Uint8Array, bytesMax: number): Uint8Array {
+  const { algorithm, content } = compressed.decode(decodeMsgpack(message, 1).value)
+  if (algorithm !== LZW) throw new CodecError(`Cannot decompress unknown algorithm ${algorithm}`)
+  return lzwDecompress(content, bytesMax)
+}
+
+const TYPES_BY_BYTE = new Map(
+  Object.entries(MessageType).map(([type, byte]) => [byte as number, type as keyof typeof MessageType]),
+)
+
+function typeOf(message: Uint8Array): keyof typeof MessageType | undefined {
+  return TYPES_BY_BYTE.get(message[0] ?? -1)
+}
+
+function isRecord(type: string | undefined): type is keyof typeof RECORDS {
+  return type !== undefined && Object.hasOwn(RECORDS, type)
+}
+
+function decodeRecord(type: keyof typeof RECORDS, message: Uint8Array): Messages[keyof Messages] {
+  return { type, ...RECORDS[type].decode(decodeMsgpack(message, 1).value) } as Messages[keyof Messages]
+}
+
+function checkLimit(subject: string, value: number, max: number): void {
+  if (value < 0 || value > max) throw new CodecError(`${subject} (${value}) exceeds limit`)
+}
+
+function bytesAt(message: Uint8Array, start: number, length: number): Uint8Array {
+  const missing = start + length - message.length
+  if (missing > 0) throw new NeedMoreError(missing)
+  return new Uint8Array(message.subarray(start, start + length))
+}

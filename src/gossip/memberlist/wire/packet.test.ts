@@ -1,0 +1,138 @@
+import { crc32 } from 'node:zlib'
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../../base/tools/index.ts'
+import { CodecError, encodeMsgpack } from '../../../base/codec/index.ts'
+import { Keyring } from './keyring.ts'
+import { openPacket, PacketRefusedError, sealPacket } from './packet.ts'
+import { compress, decodeMessage, encodeMessage } from './messages.ts'
+
+const random = seededRandom(1)
+const PING = encodeMessage({ type: 'ping', seqNo: 1, node: 'a' })
+const NACK = encodeMessage({ type: 'nack', seqNo: 7 })
+const plain = { crc: false, compress: false, random }
+
+test('messages are the same after they were packed and unpacked, with every combination of layers', () => {
+  const key = fc.constantFrom(16, 24, 32).map(length => new Keyring([random.bytes(length)]))
+  const options = fc.record({
+    crc: fc.boolean(),
+    compress: fc.boolean(),
+    keyring: fc.option(key, { nil: undefined }),
+  })
+  const bodies = fc.array(fc.uint8Array({ maxLength: 300 }), { minLength: 1, maxLength: 300 })
+  fc.assert(
+    fc.property(bodies, options, (wanted, o) => {
+      const parts = wanted.map(body => encodeMessage({ type: 'user', body }))
+      const found = sealPacket(parts, { ...o, random }).flatMap(packet => openPacket(packet, o))
+      expect(found.map(hex)).toEqual(parts.map(hex))
+    }),
+  )
+})
+
+test('a packet is compressed only if that makes it smaller', () => {
+  expect(sealPacket([NACK], { ...plain, compress: true })).toEqual([NACK])
+  const long = encodeMessage({ type: 'user', body: new Uint8Array(500) })
+  expect(sealPacket([long], { ...plain, compress: true })[0]?.[0]).toBe(9)
+})
+
+test('no compound has 128 messages or more, because old peers misread the count', () => {
+  const packets = sealPacket(Array<Uint8Array>(300).fill(NACK), plain)
+  expect(packets.map(packet => packet[1])).toEqual([127, 127, 46])
+})
+
+test('a message that is too long for a compound gets its own packet', () => {
+  const huge = encodeMessage({ type: 'user', body: new Uint8Array(65_536) })
+  expect(sealPacket([NACK, huge, NACK], plain).map(packet => packet.length)).toEqual([9, 65_537, 9])
+})
+
+test('a packet with a wrong checksum is refused, and so is a checksum inside another layer', () => {
+  const [packet = NACK] = sealPacket([PING], { ...plain, crc: true })
+  expect(openPacket(packet, {})).toEqual([PING])
+  packet[9] = (packet[9] as number) ^ 1
+  expect(() => openPacket(packet, {})).toThrow('Got invalid checksum for UDP packet')
+  const inner = Uint8Array.of(0x0c, ...u32(crc32(PING)), ...PING)
+  expect(() => openPacket(compress(inner), {})).toThrow('msg type (12) not supported')
+})
+
+test('compounds and compression can be nested in any order, though no peer sends that', () => {
+  const inner = Uint8Array.of(7, 1, 0, PING.length, ...PING)
+  const zipped = compress(inner)
+  const outer = Uint8Array.of(7, 2, 0, zipped.length, 0, NACK.length, ...zipped, ...NACK)
+  expect(openPacket(outer, {}).map(hex)).toEqual([PING, NACK].map(hex))
+})
+
+test('the complete messages of a compound that was cut short still count', () => {
+  const [packet = NACK] = sealPacket([PING, NACK, NACK], plain)
+  expect(openPacket(packet.subarray(0, packet.length - 10), {}).map(hex)).toEqual([hex(PING)])
+})
+
+test('empty and unknown messages in a compound are dropped, and the others count', () => {
+  const mixed = Uint8Array.of(7, 3, 0, 0, 0, 1, 0, NACK.length, 99, ...NACK)
+  expect(openPacket(mixed, {}).map(hex)).toEqual([hex(NACK)])
+})
+
+test('a packet that memberlist refuses is refused in the same words', () => {
+  const refused: [Uint8Array, string][] = [
+    [Uint8Array.of(), 'UDP packet too short'],
+    [Uint8Array.of(7), 'missing compound length byte'],
+    [Uint8Array.of(7, 2, 0), 'truncated len slice'],
+    [Uint8Array.of(6, 0x80), 'msg type (6) not supported'],
+    [Uint8Array.of(0x0c, 1, 2), 'msg type (12) not supported'],
+    [Uint8Array.of(0xf4, 1, 0x78, ...PING), 'msg type (244) not supported'], // a label, which no Serf agent has
+    [
+      encodeMsgpack({ Algo: 0, Buf: Uint8Array.of(0) }, 'old', 9),
+      'Failed to decompress payload: unexpected EOF',
+    ],
+    [compress(Uint8Array.of()), 'missing message type byte'],
+    [
+      Uint8Array.from(Buffer.from('0982a4416c676f01a3427566a0', 'hex')),
+      'Cannot decompress unknown algorithm 1',
+    ],
+  ]
+  for (const [packet, sentence] of refused)
+    expect(() => openPacket(packet, {}), sentence).toThrow(sentence)
+})
+
+test('a node with a key refuses packets with an unknown key and packets without encryption', () => {
+  const keyring = new Keyring([random.bytes(32)])
+  const [foreign = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([random.bytes(32)]) })
+  expect(() => openPacket(foreign, { keyring })).toThrow('No installed keys could decrypt the message')
+  expect(() => openPacket(PING, { keyring })).toThrow(PacketRefusedError)
+})
+
+test('a packet is decrypted with any key of the keyring, not only the primary', () => {
+  const [old, fresh] = [random.bytes(16), random.bytes(32)]
+  const [packet = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([old]) })
+  expect(openPacket(packet, { keyring: new Keyring([fresh, old]) }).map(hex)).toEqual([hex(PING)])
+})
+
+test('a small packet is refused if it decompresses to too much data or has too many layers', () => {
+  const bomb = compress(new Uint8Array(3 << 20).fill(8))
+  expect(bomb.length).toBeLessThan(65_507)
+  expect(() => openPacket(bomb, {})).toThrow('exceeds limit')
+  let nested = PING
+  for (let i = 0; i < 20; i++) nested = compress(nested)
+  expect(() => openPacket(nested, {})).toThrow('nested deeper')
+})
+
+test('any bytes are unpacked and decoded, or fail with one of two errors', () => {
+  const keyring = new Keyring([random.bytes(16)])
+  fc.assert(
+    fc.property(fc.uint8Array({ maxLength: 120 }), fc.boolean(), (packet, isKeyed) => {
+      try {
+        for (const part of openPacket(packet, isKeyed ? { keyring } : {})) decodeMessage(part)
+      } catch (thrown) {
+        expect(thrown instanceof CodecError || thrown instanceof PacketRefusedError).toBe(true)
+      }
+    }),
+    { numRuns: 2000 },
+  )
+})
+
+function hex(bytes: Uint8Array): string {
+  return Buffer.from(bytes).toString('hex')
+}
+
+function u32(value: number): number[] {
+  return [value >>> 24, (value >>> 16) & 255, (value >>> 8) & 255, value & 255]
+}

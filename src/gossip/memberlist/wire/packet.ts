@@ -1,0 +1,190 @@
+import { crc32 } from 'node:zlib'
+import { assert, MusterError, messageOf, type Random } from '../../../base/tools/index.ts'
+import { CodecError, concat } from '../../../base/codec/index.ts'
+import { decryptPayload, encryptPayload, NONCE_BYTES, type OnRetiredKey } from './encryption.ts'
+import type { Keyring } from './keyring.ts'
+import { compress, decompress, MessageType } from './messages.ts'
+
+/** Maximum size of a packet, which fits an Ethernet frame (memberlist's UDPBufferSize). */
+export const PACKET_BYTES_MAX = 1400
+/** A compound is a message that contains other messages. */
+export const COMPOUND_HEADER_BYTES = 2
+/** Size of a message's length field in a compound. */
+export const COMPOUND_PART_BYTES = 2
+/** Maximum number of messages in a compound. memberlist before 0.2.4 cannot read more. */
+const COMPOUND_PARTS_MAX = 127
+
+/** The packet is invalid, so drop it. Most error messages are those of Go's memberlist. */
+export class PacketRefusedError extends MusterError {
+  readonly code: string = 'MEMBERLIST_PACKET_REFUSED'
+}
+
+export interface SealOptions {
+  readonly compress: boolean
+  /** Without keys, messages are not encrypted. */
+  readonly keyring?: Keyring | undefined
+  /** Used instead of the primary key. */
+  readonly key?: Uint8Array | undefined
+  readonly random: Random
+}
+
+/**
+ * Packs encoded messages into one packet, or into several if there are more than 127. Does not
+ * check the size of a packet: `Sender` chooses messages that fit.
+ */
+export function sealPacket(parts: readonly Uint8Array[], options: PacketOptions): Uint8Array[] {
+  return groupParts(parts).map(group => sealGroup(group, options))
+}
+
+interface PacketOptions extends SealOptions {
+  /** True to add a checksum. Only for members that understand it. */
+  readonly crc: boolean
+}
+
+export interface OpenOptions {
+  readonly keyring?: Keyring | undefined
+  readonly onRetired?: OnRetiredKey | undefined
+}
+
+/**
+ * Splits a packet into its messages. They are still encoded, start with their type byte, and
+ * share the memory of the packet. Invalid messages of a compound are left out.
+ * @throws PacketRefusedError or CodecError if the packet is invalid
+ */
+export function openPacket(packet: Uint8Array, options: OpenOptions): Uint8Array[] {
+  if (packet.length === 0) throw new PacketRefusedError('UDP packet too short')
+  const state: UnpackState = {
+    parts: [],
+    partsLeft: PARTS_MAX,
+    decompressedLeft: DECOMPRESSED_BYTES_MAX,
+  }
+  unpack(removeCrc(decrypt(packet, options)), state, 0)
+  return state.parts
+}
+
+/** Maximum number of messages in one packet. Peers send at most 255, in one compound. */
+const PARTS_MAX = 1024
+/** How deep `compress` and `compound` messages may be nested. Peers send two levels. */
+const DEPTH_MAX = 8
+/** Limits the decompressed data of one packet. Serf's largest message has 9 KiB. */
+const DECOMPRESSED_BYTES_MAX = 1 << 20
+
+/** The messages that `openPacket` has found so far, and how much more it accepts. */
+interface UnpackState {
+  readonly parts: Uint8Array[]
+  partsLeft: number
+  decompressedLeft: number
+}
+
+/** A message that is too long for a compound gets its own packet. */
+function groupParts(parts: readonly Uint8Array[]): Uint8Array[][] {
+  const groups: Uint8Array[][] = []
+  const isLong = (part: Uint8Array | undefined) => part !== undefined && part.length > 0xffff
+  for (const part of parts) {
+    assert(part.length > 0, 'an empty message would crash old peers')
+    const last = groups.at(-1)
+    if (last === undefined || last.length === COMPOUND_PARTS_MAX || isLong(part) || isLong(last[0]))
+      groups.push([part])
+    else last.push(part)
+  }
+  return groups
+}
+
+function compound(parts: readonly Uint8Array[]): Uint8Array {
+  const header = new Uint8Array(2 + 2 * parts.length)
+  header[0] = MessageType.compound
+  header[1] = parts.length
+  for (const [i, part] of parts.entries()) {
+    header[2 + 2 * i] = part.length >> 8
+    header[3 + 2 * i] = part.length & 0xff
+  }
+  return concat([header, ...parts])
+}
+
+function sealGroup(group: readonly Uint8Array[], options: PacketOptions): Uint8Array {
+  const message = group.length === 1 ? (group[0] as Uint8Array) : compound(group)
+  const compressed = options.compress ? compress(message) : message
+  const shorter = compressed.length < message.length ? compressed : message
+  const body = options.crc ? concat([crcHeader(shorter), shorter]) : shorter
+  const key = options.key ?? options.keyring?.primary
+  return key === undefined
+    ? body
+    : encryptPayload(body, { key, nonce: options.random.bytes(NONCE_BYTES) })
+}
+
+function crcHeader(message: Uint8Array): Uint8Array {
+  const header = Buffer.of(MessageType.crc, 0, 0, 0, 0)
+  header.writeUInt32BE(crc32(message), 1)
+  return header
+}
+
+function decrypt(packet: Uint8Array, { keyring, onRetired }: OpenOptions): Uint8Array {
+  if (keyring?.primary === undefined) return packet
+  try {
+    return decryptPayload(packet, keyring, onRetired)
+  } catch (cause) {
+    if (!(cause instanceof CodecError)) throw cause
+    throw new PacketRefusedError(`Decrypt packet failed: ${cause.message}`, { cause })
+  }
+}
+
+/** Only the outer layer of the decrypted packet can have a checksum. */
+function removeCrc(payload: Uint8Array): Uint8Array {
+  if (payload[0] !== MessageType.crc || payload.length < 5) return payload
+  const expected = new DataView(payload.buffer, payload.byteOffset).getUint32(1)
+  const body = payload.subarray(5)
+  const actual = crc32(body)
+  if (actual === expected) return body
+  const [actualHex, expectedHex] = [actual, expected].map(crc => crc.toString(16).padStart(8, '0'))
+  throw new PacketRefusedError(`Got invalid checksum for UDP packet: ${actualHex}, ${expectedHex}`)
+}
+
+function unpack(message: Uint8Array, state: UnpackState, depth: number): void {
+  const type = message[0]
+  if (type === undefined) throw new PacketRefusedError('missing message type byte')
+  if (depth > DEPTH_MAX) throw new PacketRefusedError(`nested deeper than ${DEPTH_MAX}`)
+  // The types from `ping` to `dead` have the numbers 0 to 5.
+  const isSingleMessage =
+    type <= MessageType.dead || type === MessageType.user || type === MessageType.nack
+  if (isSingleMessage) state.parts.push(message)
+  else if (type === MessageType.compound) unpackCompound(message, state, depth)
+  else if (type === MessageType.compress) unpack(decompressMessage(message, state), state, depth + 1)
+  else throw new PacketRefusedError(`msg type (${type}) not supported`)
+}
+
+function unpackCompound(message: Uint8Array, state: UnpackState, depth: number): void {
+  const count = message[1]
+  if (count === undefined)
+    throw new PacketRefusedError('Failed to decode compound request: missing compound length byte')
+  let start = 2 + 2 * count
+  if (start > message.length)
+    throw new PacketRefusedError('Failed to decode compound request: truncated len slice')
+  for (let i = 0; i < count; i++) {
+    const length = ((message[2 + 2 * i] as number) << 8) | (message[3 + 2 * i] as number)
+    const end = start + length
+    if (end > message.length || state.partsLeft === 0) return
+    state.partsLeft--
+    unpackPart(message.subarray(start, end), state, depth + 1)
+    start = end
+  }
+}
+
+/** Unpacks one message of a compound. Leaves it out if it is invalid. */
+function unpackPart(part: Uint8Array, state: UnpackState, depth: number): void {
+  try {
+    unpack(part, state, depth)
+  } catch (thrown) {
+    if (!(thrown instanceof PacketRefusedError)) throw thrown
+  }
+}
+
+function decompressMessage(message: Uint8Array, state: UnpackState): Uint8Array {
+  try {
+    const plain = decompress(message, state.decompressedLeft)
+    state.decompressedLeft -= plain.length
+    return plain
+  } catch (cause) {
+    if (!(cause instanceof CodecError)) throw cause
+    throw new PacketRefusedError(`Failed to decompress payload: ${messageOf(cause)}`, { cause })
+  }
+}

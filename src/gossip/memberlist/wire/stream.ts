@@ -1,0 +1,183 @@
+import { assert, messageOf } from '../../../base/tools/index.ts'
+import { CodecError, concat, NeedMoreError } from '../../../base/codec/index.ts'
+import {
+  decryptPayload,
+  ENCRYPTION_OVERHEAD_BYTES,
+  encryptPayload,
+  NONCE_BYTES,
+  UndecryptableError,
+} from './encryption.ts'
+import {
+  compress,
+  decompress,
+  MessageType,
+  type StreamMessage,
+  StreamMessageDecoder,
+} from './messages.ts'
+import { type OpenOptions, PacketRefusedError, type SealOptions } from './packet.ts'
+
+/** memberlist's limit for an encrypted message. */
+const ENCRYPTED_BYTES_MAX = 20 << 20
+/** memberlist's limit for a decompressed message. `StreamReader` also refuses longer input. */
+const MESSAGE_BYTES_MAX = 40 << 20
+
+/**
+ * Thrown if a message is refused. If the peer opened the connection, it is told the reason.
+ */
+export class StreamRefusedError extends PacketRefusedError {
+  override readonly code = 'MEMBERLIST_STREAM_REFUSED'
+}
+
+/**
+ * Encodes a message for TCP. If `options.compress` is set, compresses even messages that get
+ * longer, as memberlist does.
+ * @param message with its type byte, from `encodeStreamMessage`
+ * @throws CodecError if the message is larger than peers accept
+ */
+export function sealStream(message: Uint8Array, options: SealOptions): Uint8Array {
+  assert(message.length > 0, 'an empty message would crash peers')
+  const body = options.compress ? compress(message) : message
+  const key = options.key ?? options.keyring?.primary
+  if (key === undefined) return body
+  const length = body.length + ENCRYPTION_OVERHEAD_BYTES
+  if (length > ENCRYPTED_BYTES_MAX)
+    throw new CodecError(`message of ${length} bytes is larger than limit (${ENCRYPTED_BYTES_MAX})`)
+  const header = new Uint8Array(HEADER_BYTES)
+  header[0] = MessageType.encrypt
+  new DataView(header.buffer).setUint32(1, length)
+  const nonce = options.random.bytes(NONCE_BYTES)
+  return concat([header, encryptPayload(body, { key, nonce, aad: header })])
+}
+
+/** Size of the header of an encrypted message: the type byte and the length. */
+const HEADER_BYTES = 5
+const BUFFER_BYTES_MIN = 4096
+
+/**
+ * Reads one message from a TCP connection, in chunks of any size. The buffer grows with the
+ * bytes that arrive, not with the length that a header claims.
+ */
+export class StreamReader {
+  readonly #options: OpenOptions
+  #buffer: Uint8Array = new Uint8Array(0)
+  /** How many bytes of the buffer are used. */
+  #length = 0
+  /** The message cannot be complete before the buffer has this many bytes. */
+  #lengthNeeded = 1
+  #decoder: StreamMessageDecoder | undefined
+  #isDone = false
+
+  constructor(options: OpenOptions = {}) {
+    this.#options = options
+  }
+
+  /**
+   * Adds bytes. Bytes after the message are ignored.
+   * @returns the message, once it is complete
+   * @throws StreamRefusedError or CodecError. The reader cannot be used after that
+   */
+  push(chunk: Uint8Array): StreamMessage | undefined {
+    if (this.#isDone) return undefined
+    try {
+      this.#append(chunk)
+      if (this.#length < this.#lengthNeeded) return undefined
+      const message = this.#decode(this.#buffer.subarray(0, this.#length))
+      this.#finish()
+      return message
+    } catch (thrown) {
+      if (thrown instanceof NeedMoreError) {
+        this.#lengthNeeded = this.#length + thrown.bytesMissing
+        return undefined
+      }
+      this.#finish()
+      throw thrown
+    }
+  }
+
+  #decode(bytes: Uint8Array): StreamMessage {
+    if (this.#decoder !== undefined) return this.#decoder.decode(bytes)
+    if (bytes[0] === MessageType.encrypt) {
+      const plain = this.#decrypt(bytes)
+      return decodeComplete(() =>
+        plain[0] === MessageType.compress ? decompressMessage(plain) : plain,
+      )
+    }
+    if (this.#options.keyring?.primary !== undefined)
+      throw new StreamRefusedError('Encryption is configured but remote state is not encrypted')
+    if (bytes[0] === MessageType.compress) {
+      const plain = decompressMessage(bytes) // throws NeedMoreError until all bytes are here
+      return decodeComplete(() => plain)
+    }
+    this.#decoder = new StreamMessageDecoder()
+    return this.#decoder.decode(bytes)
+  }
+
+  #decrypt(bytes: Uint8Array): Uint8Array {
+    const { keyring, onRetired } = this.#options
+    if (keyring?.primary === undefined)
+      throw new StreamRefusedError('Remote state is encrypted and encryption is not configured', {
+        cause: new UndecryptableError('this node has no key'),
+      })
+    if (bytes.length < HEADER_BYTES) throw new NeedMoreError(HEADER_BYTES - bytes.length)
+    const length = new DataView(bytes.buffer, bytes.byteOffset).getUint32(1)
+    if (length > ENCRYPTED_BYTES_MAX)
+      throw new StreamRefusedError(`Remote node state is larger than limit (${length})`)
+    const end = HEADER_BYTES + length
+    if (bytes.length < end) throw new NeedMoreError(end - bytes.length)
+    const header = bytes.subarray(0, HEADER_BYTES)
+    return refuseInvalid(() =>
+      decryptPayload(bytes.subarray(HEADER_BYTES, end), keyring, onRetired, header),
+    )
+  }
+
+  #append(chunk: Uint8Array): void {
+    const length = this.#length + chunk.length
+    if (length > MESSAGE_BYTES_MAX)
+      throw new CodecError(`stream is larger than limit (${MESSAGE_BYTES_MAX})`)
+    if (length > this.#buffer.length) {
+      const larger = new Uint8Array(Math.min(MESSAGE_BYTES_MAX, Math.max(BUFFER_BYTES_MIN, 2 * length)))
+      larger.set(this.#buffer.subarray(0, this.#length))
+      this.#buffer = larger
+    }
+    this.#buffer.set(chunk, this.#length)
+    this.#length = length
+  }
+
+  #finish(): void {
+    this.#isDone = true
+    this.#buffer = new Uint8Array(0)
+    this.#decoder = undefined
+  }
+}
+
+/** @throws NeedMoreError if bytes are missing; StreamRefusedError if the message is invalid */
+function decompressMessage(message: Uint8Array): Uint8Array {
+  return refuseInvalid(() => {
+    const plain = decompress(message, MESSAGE_BYTES_MAX)
+    if (plain.length === 0) throw new CodecError('decompressed message is empty')
+    return plain
+  })
+}
+
+/** Turns a `CodecError` into a `StreamRefusedError`, so that the peer is told the reason. */
+function refuseInvalid<T>(decode: () => T): T {
+  try {
+    return decode()
+  } catch (cause) {
+    if (!(cause instanceof CodecError) || cause instanceof NeedMoreError) throw cause
+    throw new StreamRefusedError(messageOf(cause), { cause })
+  }
+}
+
+/**
+ * Decodes a message that has arrived completely. If content is missing, the message is
+ * invalid.
+ */
+function decodeComplete(unpack: () => Uint8Array): StreamMessage {
+  try {
+    return new StreamMessageDecoder().decode(unpack())
+  } catch (cause) {
+    if (!(cause instanceof NeedMoreError)) throw cause
+    throw new CodecError(`Failed to read remote state: ${cause.message}`, { cause })
+  }
+}

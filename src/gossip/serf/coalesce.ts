@@ -1,0 +1,147 @@
+import type { Clock, Timer } from '../../base/tools/index.ts'
+import type { MemberEvent, MemberEventKind, SerfEvent, UserEvent } from './events.ts'
+import type { SerfMember } from './member.ts'
+
+/** A batch is delivered at the latest this long after its first event, as in Serf. */
+const BATCH_MS_MAX = 3000
+/** A batch is delivered earlier if no event arrives for this long. */
+const IDLE_MS = 1000
+
+interface CoalescingListener {
+  (event: SerfEvent): void
+  flush(): void
+}
+
+/**
+ * Returns a listener that hands events to `listener` in batches, as Serf's agent does. A batch
+ * has the latest event of each member and the newest user event of each name. Other events do
+ * not wait.
+ * @param options.keepsAll delivers all member events in their order. Otherwise, a failure that
+ *   ends within a second is not reported, as in Serf (serf#393, #465)
+ */
+export function coalesceEvents(
+  listener: (event: SerfEvent) => void,
+  clock: Clock,
+  options: { readonly keepsAll?: boolean } = {},
+): CoalescingListener {
+  const memberEvents = options.keepsAll === true ? new AllMemberEvents() : new LatestMemberEvents()
+  const memberBatcher = new Batcher(memberEvents, listener, clock)
+  const userBatcher = new Batcher(new NewestUserEvents(), listener, clock)
+  const addEvent = (event: SerfEvent): void => {
+    if (isMemberEvent(event)) memberBatcher.add(event)
+    else if (event.kind === 'user' && event.coalesce) userBatcher.add(event)
+    else listener(event)
+  }
+  return Object.assign(addEvent, {
+    flush: () => {
+      memberBatcher.flush()
+      userBatcher.flush()
+    },
+  })
+}
+
+export function isMemberEvent(event: SerfEvent): event is MemberEvent {
+  return event.kind.startsWith('member-')
+}
+
+interface EventBuffer<T> {
+  add(event: T): void
+  takeAll(): T[]
+}
+
+/** Collects events, and delivers them when one of the two time limits is reached. */
+class Batcher<T extends SerfEvent> {
+  readonly #buffer: EventBuffer<T>
+  readonly #listener: (event: T) => void
+  readonly #clock: Clock
+  #maxTimer: Timer | undefined
+  #idleTimer: Timer | undefined
+
+  constructor(buffer: EventBuffer<T>, listener: (event: T) => void, clock: Clock) {
+    this.#buffer = buffer
+    this.#listener = listener
+    this.#clock = clock
+  }
+
+  add(event: T): void {
+    this.#buffer.add(event)
+    this.#maxTimer ??= this.#clock.after(BATCH_MS_MAX, () => this.flush())
+    this.#idleTimer?.cancel()
+    this.#idleTimer = this.#clock.after(IDLE_MS, () => this.flush())
+  }
+
+  flush(): void {
+    this.#maxTimer?.cancel()
+    this.#idleTimer?.cancel()
+    this.#maxTimer = undefined // the next event starts a new timer
+    this.#buffer.takeAll().forEach(this.#listener)
+  }
+}
+
+class LatestMemberEvents implements EventBuffer<MemberEvent> {
+  readonly #latest = new Map<string, { kind: MemberEventKind; member: SerfMember }>()
+  /** Each member's last delivered kind of event. It is not repeated, except for updates. */
+  readonly #delivered = new Map<string, MemberEventKind>()
+
+  add(event: MemberEvent): void {
+    for (const member of event.members) this.#latest.set(member.name, { kind: event.kind, member })
+  }
+
+  takeAll(): MemberEvent[] {
+    const byKind = new Map<MemberEventKind, SerfMember[]>()
+    for (const [name, { kind, member }] of this.#latest) {
+      if (kind !== 'member-update' && this.#delivered.get(name) === kind) continue
+      if (kind === 'member-reap') this.#delivered.delete(name)
+      else this.#delivered.set(name, kind)
+      byKind.set(kind, [...(byKind.get(kind) ?? []), member])
+    }
+    this.#latest.clear()
+    return [...byKind].map(([kind, members]) => ({ kind, members }))
+  }
+}
+
+/** Keeps all events in their order, except a failure that turns out to be a leave. */
+class AllMemberEvents implements EventBuffer<MemberEvent> {
+  /** Successive events of one kind are combined, unless they are about the same member. */
+  #events: { readonly kind: MemberEventKind; readonly members: Map<string, SerfMember> }[] = []
+
+  add(event: MemberEvent): void {
+    for (const member of event.members) {
+      if (event.kind === 'member-leave') this.#dropFailure(member.name)
+      const last = this.#events.at(-1)
+      if (last?.kind === event.kind && !last.members.has(member.name))
+        last.members.set(member.name, member)
+      else this.#events.push({ kind: event.kind, members: new Map([[member.name, member]]) })
+    }
+  }
+
+  takeAll(): MemberEvent[] {
+    const events = this.#events.filter(({ members }) => members.size > 0)
+    this.#events = []
+    return events.map(({ kind, members }) => ({ kind, members: [...members.values()] }))
+  }
+
+  /** A leaving member can look failed until its leave message arrives. Drops that failure. */
+  #dropFailure(name: string): void {
+    const latest = this.#events.findLast(({ members }) => members.has(name))
+    if (latest?.kind === 'member-failed') latest.members.delete(name)
+  }
+}
+
+/** Keeps the newest user event of each name, or several if they have the same Lamport time. */
+class NewestUserEvents implements EventBuffer<UserEvent> {
+  readonly #newest = new Map<string, UserEvent[]>()
+
+  add(event: UserEvent): void {
+    const newest = this.#newest.get(event.name) ?? []
+    const newestLTime = newest[0]?.ltime ?? -1
+    if (event.ltime > newestLTime) this.#newest.set(event.name, [event])
+    else if (event.ltime === newestLTime) newest.push(event)
+  }
+
+  takeAll(): UserEvent[] {
+    const events = [...this.#newest.values()].flat()
+    this.#newest.clear()
+    return events
+  }
+}

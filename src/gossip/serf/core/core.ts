@@ -1,0 +1,363 @@
+import type { Address, Random } from '../../../base/tools/index.ts'
+import { ifValid } from '../../../base/codec/index.ts'
+import { BroadcastQueue, type Member, retransmitLimit } from '../../memberlist/index.ts'
+import { type Coordinate, decodePingPayload, encodePingPayload } from './coordinate.ts'
+import { Coordinates } from './coordinates.ts'
+import { type SerfEffect, warning } from '../effects.ts'
+import type { SerfState } from '../engine.ts'
+import { isKeyQuery } from '../keys/key-query.ts'
+import { LamportClock, type LTime, LTIME_MAX } from '../lamport.ts'
+import type { SerfMember } from '../member.ts'
+import { type IntentOutcome, MemberTable } from './member-table.ts'
+import { decodeSerfMessage, encodeSerfMessage, type Intent, type PushPullState } from '../messages.ts'
+import { Queries, type QueriesConfig } from './queries.ts'
+import { UserEvents } from './user-events.ts'
+
+export interface SerfCoreConfig extends QueriesConfig {
+  /** For 250 members (3 digits), gossip sends each message 3 × `retransmitMult` times. */
+  readonly retransmitMult: number
+  readonly reconnectIntervalMs: number
+  readonly reconnectTimeoutMs: number
+  readonly tombstoneTimeoutMs: number
+  readonly pruneDelayMs: number
+  readonly userEventBytesMax: number
+  /** If two nodes have the same name, the members vote on which one keeps it. Default true. */
+  readonly resolveConflicts?: boolean
+  /**
+   * The clocks of a snapshot. Events and queries up to these times are not delivered again.
+   */
+  readonly restored?: { readonly clock: LTime; readonly eventClock: LTime; readonly queryClock: LTime }
+}
+
+const REAP_INTERVAL_MS = 15_000
+const FAILED_MEMBER_PING_INTERVAL_MS = 1_000
+const QUEUE_CHECK_INTERVAL_MS = 30_000
+const QUEUE_DEPTH_WARNING = 128
+const QUEUE_DEPTH_MAX = 4096
+
+/** Serf's protocol without I/O, on top of memberlist. The driver performs the effects. */
+export class SerfCore {
+  readonly #config: SerfCoreConfig
+  readonly #random: Random
+  readonly clock = new LamportClock()
+  readonly #members: MemberTable
+  /** Join and leave messages to gossip. Serf calls such messages intents. */
+  readonly #intents = new BroadcastQueue()
+  readonly queries: Queries
+  readonly events: UserEvents
+  readonly #coordinates: Coordinates
+  /** While true, a join does not deliver the old user events of the peer. */
+  ignoresOldEvents = false
+  #reapAtMs: number
+  #reconnectAtMs: number
+  #failedMemberPingAtMs: number
+  #failedMemberPingCounter: number
+  #queueCheckAtMs: number
+  state: SerfState = 'alive'
+
+  constructor(config: SerfCoreConfig, random: Random, nowMs: number) {
+    this.#config = config
+    this.#random = random
+    this.#coordinates = new Coordinates(random)
+    const onRemove = (name: string) => this.#coordinates.forget(name)
+    this.#members = new MemberTable(config.name, config, onRemove)
+    this.queries = new Queries(config, this.#members, random)
+    this.events = new UserEvents(config.userEventBytesMax)
+    if (config.restored !== undefined) {
+      this.clock.witness(config.restored.clock)
+      this.events.restore(config.restored.eventClock)
+      this.queries.restore(config.restored.queryClock)
+    }
+    this.#reapAtMs = nowMs + REAP_INTERVAL_MS
+    this.#reconnectAtMs = nowMs + config.reconnectIntervalMs
+    this.#failedMemberPingAtMs = nowMs + FAILED_MEMBER_PING_INTERVAL_MS
+    this.#failedMemberPingCounter = random.below(1000) // so that not all nodes ping the same member
+    this.#queueCheckAtMs = nowMs + QUEUE_CHECK_INTERVAL_MS
+  }
+
+  members(): SerfMember[] {
+    return this.#members.all()
+  }
+
+  member(name: string): SerfMember | undefined {
+    return this.#members.get(name)
+  }
+
+  hasAlivePeer(): boolean {
+    return this.#members.hasAlivePeer()
+  }
+
+  /** Returns statistics for `serf info`. */
+  stats(): Record<string, string> {
+    return {
+      members: String(this.#members.size),
+      failed: String(this.#members.count('failed')),
+      left: String(this.#members.count('left')),
+      member_time: String(this.clock.time()),
+      event_time: String(this.events.clock.time()),
+      query_time: String(this.queries.clock.time()),
+      intent_queue: String(this.#intents.size),
+      event_queue: String(this.events.queue.size),
+      query_queue: String(this.queries.queue.size),
+      coordinate_resets: String(this.#coordinates.resets),
+    }
+  }
+
+  /** Undefined if the member was never pinged. */
+  coordinate(name: string): Coordinate | undefined {
+    return name === this.#config.name ? this.#coordinates.own : this.#coordinates.get(name)
+  }
+
+  // Called by memberlist
+
+  memberChanged(change: 'join' | 'leave' | 'update', member: Member, nowMs: number): SerfEffect[] {
+    const effects = this.#members.apply(change, member, nowMs)
+    // A leave message that arrived before the member was known can be outdated, so verify it.
+    return change === 'join' ? [...effects, ...this.#verifyLeave(member.name)] : effects
+  }
+
+  /** Returns the payload of this node's acks: its coordinate. */
+  ackPayload(): Uint8Array {
+    return encodePingPayload(this.#coordinates.own)
+  }
+
+  /** Handles the ack of a direct ping. */
+  pingDone(name: string, rttMs: number, payload: Uint8Array | undefined): SerfEffect[] {
+    if (payload === undefined || payload.length === 0) return []
+    if (this.#members.get(name) === undefined) return [] // its coordinate would never be deleted
+    const other = ifValid(() => decodePingPayload(payload))
+    if (other !== undefined && this.#coordinates.observe(name, other, rttMs / 1000)) return []
+    const fields = { member: name, rttMs, bytes: payload.length }
+    return [warning("ignored a member's invalid coordinate or round trip time", fields)]
+  }
+
+  /**
+   * @param hasRetiredKey the message was encrypted with a retired key. Then key queries and
+   *   relays are ignored: an attacker could replay old messages to install the key again
+   */
+  receive(body: Uint8Array, nowMs: number, hasRetiredKey = false): SerfEffect[] {
+    if (body.length === 0) return []
+    const message = ifValid(() => decodeSerfMessage(body))
+    if (message === undefined)
+      return [warning('ignored a malformed message', { type: body[0], bytes: body.length })]
+    switch (message.type) {
+      case 'join':
+      case 'leave':
+        return this.#receiveIntent(message, body, nowMs)
+      case 'userEvent':
+        return this.events.receive(message, body)
+      case 'query':
+        if (hasRetiredKey && isKeyQuery(message.name)) return []
+        return this.queries.receive(message, body, nowMs)
+      case 'queryResponse':
+        return this.queries.receiveResponse(message, nowMs)
+      case 'relay':
+        return hasRetiredKey ? [] : this.queries.forward(message)
+      default:
+        return [warning('ignored an unexpected type of message', { type: message.type })]
+    }
+  }
+
+  /** The number of messages that gossip still has to send. */
+  get queued(): number {
+    return this.#intents.size + this.queries.queue.size + this.events.queue.size
+  }
+
+  /** Returns messages for the next packet: first intents, then queries, then user events. */
+  broadcasts(overheadPerMessage: number, budgetBytes: number): Uint8Array[] {
+    const limit = retransmitLimit(this.#config.retransmitMult, this.#members.size)
+    const packet: Uint8Array[] = []
+    let bytesLeft = budgetBytes
+    for (const queue of [this.#intents, this.queries.queue, this.events.queue]) {
+      const messages = queue.fill(overheadPerMessage, bytesLeft, limit)
+      for (const message of messages) bytesLeft -= message.length + overheadPerMessage
+      packet.push(...messages)
+    }
+    return packet
+  }
+
+  /** Encodes this node's part of a push/pull. */
+  localState(): Uint8Array {
+    const members = this.members()
+    return encodeSerfMessage({
+      type: 'pushPull',
+      ltime: this.clock.time(),
+      eventLTime: this.events.clock.time(),
+      queryLTime: this.queries.clock.time(),
+      leftMembers: members.filter(member => member.status === 'left').map(member => member.name),
+      // Leaving members are omitted, because the receiver handles each entry as a join. Serf
+      // includes them, so some peers see a leaving member as alive, and later as failed.
+      statusLTimes: new Map(
+        members.flatMap(({ name, status, statusLTime }) =>
+          status === 'leaving' ? [] : [[name, statusLTime]],
+        ),
+      ),
+      events: this.events.recent(),
+    })
+  }
+
+  /**
+   * Handles a peer's part of a push/pull.
+   * @param isJoin this node or the peer is joining the cluster
+   */
+  mergeState(bytes: Uint8Array, isJoin: boolean, nowMs: number): SerfEffect[] {
+    const state = ifValid(() => decodeSerfMessage(bytes))
+    if (state?.type !== 'pushPull')
+      return [warning('ignored a malformed push/pull state', { bytes: bytes.length })]
+    // The peer sends the times of its next messages. `witness` expects those of the last ones.
+    this.clock.witness(state.ltime - 1)
+    this.events.clock.witness(state.eventLTime - 1)
+    this.queries.clock.witness(state.queryLTime - 1)
+    const effects = this.#mergeIntents(state, nowMs)
+    if (isJoin && this.ignoresOldEvents) this.events.ignoreBefore(state.eventLTime)
+    return [...effects, ...this.events.merge(state.events)]
+  }
+
+  /** Handles a name conflict: the node at `rival` has the name of a member or of this node. */
+  conflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
+    if (name !== this.#config.name) return [warning('two nodes have the same name', { member: name })]
+    if (this.#config.resolveConflicts === false) {
+      const sentence =
+        'another node has our name; there is no vote, since resolving conflicts is disabled'
+      return [warning(sentence, { member: name })]
+    }
+    return this.state === 'alive' ? this.queries.startVote(rival, nowMs) : []
+  }
+
+  // Called by the driver for operations of this node
+
+  /** Gossips that this node has joined. */
+  broadcastJoin(nowMs: number): SerfEffect[] {
+    const message = { type: 'join', ltime: this.clock.time(), node: this.#config.name } as const
+    this.clock.increment()
+    const { effects } = this.#members.joinIntent(message.node, message.ltime, nowMs)
+    this.#intents.add({ message: encodeSerfMessage(message) })
+    return effects
+  }
+
+  /**
+   * Gossips that a node leaves, or is forced to leave. Before this node itself leaves, set
+   * `state` to `leaving`. Otherwise, this node refutes its own leave.
+   * @param options.directTo members that also get the message directly
+   * @param options.onTransmitted called when gossip has sent the message often enough
+   */
+  broadcastLeave(
+    node: string,
+    nowMs: number,
+    options: { prune: boolean; directTo: readonly string[]; onTransmitted: () => void },
+  ): SerfEffect[] {
+    const { prune, directTo, onTransmitted } = options
+    const ltime = this.clock.time()
+    this.clock.increment()
+    if (this.#mustRefuteLeave(node, ltime)) {
+      onTransmitted()
+      return this.broadcastJoin(nowMs)
+    }
+    const body = encodeSerfMessage({ type: 'leave', ltime, node, prune })
+    // Look for a peer before `leaveIntent`, which can mark the last peer as leaving. That peer
+    // must still get the message, so that it can refute the leave.
+    const hasPeer = this.hasAlivePeer()
+    const { effects } = this.#members.leaveIntent(node, ltime, prune, nowMs)
+    if (hasPeer) this.#intents.add({ message: body, done: onTransmitted })
+    else onTransmitted()
+    if (directTo.length === 0) return effects
+    return [...effects, { kind: 'send-until-acked', nodes: directTo, body }]
+  }
+
+  /** Does everything that is due. Can be called at any time. */
+  tick(nowMs: number): SerfEffect[] {
+    const effects = [...this.#members.tick(nowMs), ...this.queries.tick(nowMs)]
+    if (nowMs >= this.#reapAtMs) {
+      this.#reapAtMs = nowMs + REAP_INTERVAL_MS
+      effects.push(...this.#members.reap(nowMs))
+    }
+    if (nowMs >= this.#reconnectAtMs) {
+      this.#reconnectAtMs = nowMs + this.#config.reconnectIntervalMs
+      if (this.state === 'alive') effects.push(...this.#members.rejoinFailedMember(this.#random))
+    }
+    if (nowMs >= this.#failedMemberPingAtMs && this.#pingsFailedMembers()) {
+      this.#failedMemberPingAtMs = nowMs + FAILED_MEMBER_PING_INTERVAL_MS
+      effects.push(...this.#members.pingFailedMember(this.#failedMemberPingCounter++))
+    }
+    if (nowMs >= this.#queueCheckAtMs) {
+      this.#queueCheckAtMs = nowMs + QUEUE_CHECK_INTERVAL_MS
+      effects.push(...this.#checkQueues())
+    }
+    return effects
+  }
+
+  nextTickMs(): number {
+    const pingAtMs = this.#pingsFailedMembers() ? this.#failedMemberPingAtMs : Number.POSITIVE_INFINITY
+    const ownAtMs = Math.min(this.#reapAtMs, this.#reconnectAtMs, this.#queueCheckAtMs)
+    return Math.min(ownAtMs, pingAtMs, this.#members.nextTickMs(), this.queries.nextTickMs())
+  }
+
+  #pingsFailedMembers(): boolean {
+    return this.state === 'alive' && this.#members.hasFailedMember()
+  }
+
+  /** Applies a peer's member list as if each member had sent its latest intent. */
+  #mergeIntents(state: PushPullState, nowMs: number): SerfEffect[] {
+    const effects: SerfEffect[] = []
+    const leftMembers = new Set(state.leftMembers)
+    for (const node of leftMembers) {
+      // `statusLTimes` may still have the time of the join. Only a later leave counts, so add
+      // 1.
+      const ltime = Math.min((state.statusLTimes.get(node) ?? 0) + 1, LTIME_MAX)
+      const outcome = this.#applyIntent({ type: 'leave', ltime, node, prune: false }, nowMs)
+      effects.push(...outcome.effects)
+      if (outcome.isAccepted) effects.push(...this.#verifyLeave(node))
+    }
+    for (const [node, ltime] of state.statusLTimes) {
+      if (leftMembers.has(node)) continue
+      effects.push(...this.#applyIntent({ type: 'join', ltime, node }, nowMs).effects)
+    }
+    return effects
+  }
+
+  /**
+   * Sends a leave message to the leaving member itself, which refutes the message if it is
+   * outdated. Serf does not do this, so there, a member can be marked as leaving for ever.
+   */
+  #verifyLeave(node: string): SerfEffect[] {
+    const member = this.#members.get(node)
+    if (member?.status !== 'leaving' || node === this.#config.name) return []
+    const body = encodeSerfMessage({ type: 'leave', ltime: member.statusLTime, node, prune: false })
+    return [{ kind: 'send-until-acked', nodes: [node], body }]
+  }
+
+  #receiveIntent(message: Intent, body: Uint8Array, nowMs: number): SerfEffect[] {
+    const outcome = this.#applyIntent(message, nowMs)
+    if (outcome.isAccepted) this.#intents.add({ message: body.slice() })
+    return outcome.effects
+  }
+
+  #applyIntent(message: Intent, nowMs: number): IntentOutcome {
+    const { node, ltime } = message
+    this.clock.witness(ltime)
+    if (message.type === 'join') return this.#members.joinIntent(node, ltime, nowMs)
+    if (!this.#mustRefuteLeave(node, ltime))
+      return this.#members.leaveIntent(node, ltime, message.prune, nowMs)
+    return { effects: this.broadcastJoin(nowMs), isAccepted: false }
+  }
+
+  /**
+   * Tells whether a leave message is about this node, although this node stays. Serf does not
+   * refute a leave if its Lamport time equals that of the node's join. Others can then show
+   * the node as `leaving`.
+   */
+  #mustRefuteLeave(node: string, ltime: LTime): boolean {
+    const self = this.#members.get(this.#config.name)
+    return self?.name === node && this.state === 'alive' && ltime >= self.statusLTime
+  }
+
+  #checkQueues(): SerfEffect[] {
+    const queues = { intent: this.#intents, query: this.queries.queue, event: this.events.queue }
+    return Object.entries(queues).flatMap(([name, queue]) => {
+      const depth = queue.size
+      queue.prune(QUEUE_DEPTH_MAX)
+      if (depth < QUEUE_DEPTH_WARNING) return []
+      return [warning('many messages wait to be gossiped', { queue: name, depth })]
+    })
+  }
+}

@@ -1,0 +1,353 @@
+import { type Address, formatAddress, ipFromBytes, type Random } from '../../../base/tools/index.ts'
+import { BroadcastQueue, sameBytes } from '../../memberlist/index.ts'
+import { type ReceivedQuery, type SerfEffect, warning } from '../effects.ts'
+import type { QueryParams } from '../engine.ts'
+import { MessageTooLargeError, ResponseRefusedError, SerfStateError } from '../errors.ts'
+import { encodeFilters, filtersMatch } from './query-filters.ts'
+import { isKeyQuery } from '../keys/key-query.ts'
+import { LamportClock, type LTime } from '../lamport.ts'
+import type { SerfMember } from '../member.ts'
+import type { MemberTable } from './member-table.ts'
+import {
+  encodeSerfMessage,
+  QueryFlag,
+  TIMEOUT_NS_MAX,
+  type QueryMessage,
+  type QueryResponse,
+  type Relay,
+} from '../messages.ts'
+import { encodeVote, NameVote } from './name-vote.ts'
+import { LTIMES_REMEMBERED, SeenQueries } from './seen.ts'
+
+export interface QueriesConfig {
+  readonly name: string
+  readonly gossipIntervalMs: number
+  readonly queryBytesMax: number
+  readonly queryResponseBytesMax: number
+}
+
+/**
+ * The default timeout is 16 gossip intervals for up to 9 members, 32 for up to 99, and so on.
+ */
+const QUERY_TIMEOUT_MULT = 16
+/**
+ * If two other nodes have the same name, one of them sends a query that asks for votes. This
+ * node votes after this share of the query's timeout. By then, memberlist has noticed if one
+ * of the two nodes is dead, for example because its container was replaced.
+ */
+const VOTE_DELAY_SHARE = 0.8
+/** Maximum number of votes that wait to be sent. Further requests are ignored. */
+const PLANNED_VOTES_MAX = 64
+/** Minimum timeout of a query for votes. The voters need time to notice a dead node. */
+const NAME_VOTE_MS_MIN = 5_000
+/** Minimum time between a vote without a result and the next vote on this node's name. */
+const NAME_VOTE_PAUSE_MS = 30_000
+/** Members can relay messages if they know this version of memberlist's protocol. */
+const RELAY_PROTOCOL_MIN = 5
+
+interface SentQuery {
+  readonly id: number
+  readonly deadlineMs: number
+  readonly acknowledgedBy: Set<string>
+  readonly respondedBy: Set<string>
+  /** Limits the size of each set, because a peer can invent names. */
+  readonly answersMax: number
+}
+
+/** A vote that this node will send, because two other nodes have the same name. */
+interface PlannedVote {
+  readonly query: ReceivedQuery
+  readonly name: string
+  readonly dueMs: number
+}
+
+/** Handles queries as Serf 0.10 does. Queries are gossiped, answers are not. */
+export class Queries {
+  readonly clock = new LamportClock()
+  readonly queue = new BroadcastQueue()
+  readonly #config: QueriesConfig
+  readonly #members: MemberTable
+  readonly #random: Random
+  readonly #seen = new SeenQueries()
+  readonly #sent = new Map<LTime, SentQuery>()
+  /** Queries with a lower time were sent before the restart, so they are not delivered. */
+  #ltimeMin: LTime = 0
+  /** The running vote on this node's name, if any. */
+  #nameVote: NameVote | undefined
+  #nextNameVoteMs = Number.NEGATIVE_INFINITY
+  #plannedVotes: PlannedVote[] = []
+
+  constructor(config: QueriesConfig, members: MemberTable, random: Random) {
+    this.#config = config
+    this.#members = members
+    this.#random = random
+  }
+
+  /** Restores the clock from a snapshot. Queries up to this time are not delivered again. */
+  restore(ltime: LTime): void {
+    this.clock.witness(ltime)
+    this.#ltimeMin = ltime + 1
+  }
+
+  /**
+   * @throws MessageTooLargeError; SerfStateError if this node is not in its own member list
+   * yet
+   */
+  send(params: QueryParams, nowMs: number) {
+    const self = this.#members.get(this.#config.name)
+    if (self === undefined)
+      throw new SerfStateError('cannot send a query: this node is not in its own member list')
+    const { timeoutMs: requestedMs = 0 } = params // 0 means the default, as in Serf
+    const timeoutMs = requestedMs > 0 ? requestedMs : this.#defaultTimeoutMs()
+    const message = this.#createMessage(params, self, timeoutMs)
+    const bytes = encodeSerfMessage(message)
+    const limit = this.#config.queryBytesMax
+    if (bytes.length > limit) throw new MessageTooLargeError(`query exceeds limit of ${limit} bytes`)
+    const { ltime, id } = message
+    const deadlineMs = nowMs + timeoutMs
+    const answersMax = this.#countReachable() + 16 // some members may have just joined
+    const acknowledgedBy = new Set<string>()
+    const respondedBy = new Set<string>()
+    this.#sent.set(ltime, { id, deadlineMs, acknowledgedBy, respondedBy, answersMax })
+    const effects = this.receive(message, bytes, nowMs)
+    if (params.directTo !== undefined)
+      effects.push({ kind: 'send-until-acked', nodes: params.directTo, body: bytes })
+    return { ltime, id, deadlineMs, effects }
+  }
+
+  /**
+   * Encodes queries for a single node, which does not gossip them. All have the same Lamport
+   * time. If each had its own, the clock could run so far ahead that queries of other nodes
+   * count as too old.
+   * @returns an empty list if this node is not in its own member list yet
+   */
+  encodeDirect(queries: readonly QueryParams[]): Uint8Array[] {
+    const self = this.#members.get(this.#config.name)
+    if (self === undefined) return []
+    const messages = queries.map(params => this.#createMessage(params, self, this.#defaultTimeoutMs()))
+    this.clock.increment()
+    return messages.map(message => encodeSerfMessage({ ...message, flags: QueryFlag.noBroadcast }))
+  }
+
+  /** Ignores further answers to a query of this node. */
+  end(ltime: LTime): void {
+    this.#sent.delete(ltime)
+  }
+
+  /** Starts a vote on this node's name, because the node at `rival` has the same name. */
+  startVote(rival: Address, nowMs: number): SerfEffect[] {
+    if (this.#nameVote !== undefined || nowMs < this.#nextNameVoteMs) return []
+    const { name } = this.#config
+    const timeoutMs = Math.max(NAME_VOTE_MS_MIN, this.#defaultTimeoutMs())
+    const query = { name: '_serf_conflict', payload: Buffer.from(name), timeoutMs }
+    const { ltime, effects } = this.send(query, nowMs)
+    this.#nameVote = new NameVote(name, ltime)
+    const sentence = 'another node has our name; asking the other members which node keeps it'
+    return [
+      warning(sentence, { member: name, at: formatAddress(rival) }),
+      { kind: 'ping-rival', rival },
+      ...effects,
+    ]
+  }
+
+  setRivalAlive(): void {
+    this.#nameVote?.setRivalAlive()
+  }
+
+  /** Gossips a query, and delivers it if its filters match this node. */
+  receive(message: QueryMessage, body: Uint8Array, nowMs: number): SerfEffect[] {
+    const { ltime, name } = message
+    this.clock.witness(ltime)
+    if (ltime < this.#ltimeMin) return []
+    if (ltime < this.clock.time() - LTIMES_REMEMBERED)
+      return [warning('ignored a query that is too old', { name, ltime })]
+    if (!this.#seen.add(ltime, message.id)) return []
+    if ((message.flags & QueryFlag.noBroadcast) === 0) this.queue.add({ message: body.slice() })
+    const tags = this.#members.get(this.#config.name)?.tags ?? {}
+    if (!filtersMatch(message.filters, this.#config.name, tags)) return []
+    const wantsAck = (message.flags & QueryFlag.ack) !== 0
+    const ack = wantsAck ? this.#answer(message, new Uint8Array(0), QueryFlag.ack, nowMs) : []
+    // A copy, because `addr` and `payload` are views of the packet.
+    const copy = { ...message, addr: message.addr.slice(), payload: message.payload.slice() }
+    const deadlineMs = nowMs + message.timeoutNs / 1e6
+    return [...ack, ...this.#deliver({ message: copy, deadlineMs, hasResponded: false }, nowMs)]
+  }
+
+  /** Handles an ack or a response to a query of this node. */
+  receiveResponse(message: QueryResponse, nowMs: number): SerfEffect[] {
+    const query = this.#sent.get(message.ltime)
+    if (query === undefined || query.id !== message.id || nowMs > query.deadlineMs) return []
+    const kind = (message.flags & QueryFlag.ack) === 0 ? 'response' : 'ack'
+    const senders = kind === 'ack' ? query.acknowledgedBy : query.respondedBy
+    if (senders.has(message.from) || senders.size >= query.answersMax) return []
+    senders.add(message.from)
+    if (this.#nameVote?.ltime === message.ltime && kind === 'response')
+      this.#nameVote.count(message.payload, this.#members.get(this.#config.name))
+    const answer = { kind, from: message.from, payload: message.payload.slice() } as const
+    return [{ kind: 'query-answer', ltime: message.ltime, answer }]
+  }
+
+  /** @throws MessageTooLargeError or ResponseRefusedError */
+  respond(query: ReceivedQuery, payload: Uint8Array, nowMs: number): SerfEffect[] {
+    if (!this.responseFits(query.message, payload))
+      throw new MessageTooLargeError(
+        `response exceeds limit of ${this.#config.queryResponseBytesMax} bytes`,
+      )
+    if (query.hasResponded) throw new ResponseRefusedError('response already sent')
+    if (nowMs > query.deadlineMs) throw new ResponseRefusedError('response is past the deadline')
+    query.hasResponded = true
+    return this.#answer(query.message, payload, 0, nowMs)
+  }
+
+  responseFits(query: QueryMessage, payload: Uint8Array): boolean {
+    const bytes = encodeSerfMessage(this.#createResponse(query, payload, 0))
+    return bytes.length <= this.#config.queryResponseBytesMax
+  }
+
+  /** Unpacks the response in a relay message, and sends it to the node that sent the query. */
+  forward(relay: Relay): SerfEffect[] {
+    const to = addressOf(relay.destAddr.ip, relay.destAddr.port)
+    if (to === undefined || relay.inner.length === 0)
+      return [warning('ignored a relay message without an address or a message')]
+    return [{ kind: 'send', to, node: relay.destName, body: relay.inner.slice() }]
+  }
+
+  /** Sends the votes that are due, and ends this node's queries at their deadlines. */
+  tick(nowMs: number): SerfEffect[] {
+    const effects: SerfEffect[] = this.#castVotes(nowMs)
+    for (const [ltime, query] of this.#sent) {
+      if (nowMs < query.deadlineMs) continue
+      this.#sent.delete(ltime)
+      effects.push({ kind: 'query-end', ltime })
+      if (this.#nameVote?.ltime === ltime) effects.push(...this.#endNameVote(this.#nameVote, nowMs))
+    }
+    return effects
+  }
+
+  /** Infinity if nothing is due. */
+  nextTickMs(): number {
+    const deadlinesMs = Array.from(this.#sent.values(), ({ deadlineMs }) => deadlineMs)
+    return Math.min(...deadlinesMs, ...this.#plannedVotes.map(({ dueMs }) => dueMs))
+  }
+
+  /** Counts the members that can answer, including this node and leaving members. */
+  #countReachable(): number {
+    return Math.max(1, this.#members.count('alive') + this.#members.count('leaving'))
+  }
+
+  #defaultTimeoutMs(): number {
+    const factor = QUERY_TIMEOUT_MULT * Math.ceil(Math.log10(this.#countReachable() + 1))
+    return this.#config.gossipIntervalMs * factor
+  }
+
+  #deliver(query: ReceivedQuery, nowMs: number): SerfEffect[] {
+    const { name, ltime, payload } = query.message
+    if (!name.startsWith('_serf_')) return [{ kind: 'query', query }]
+    // The effect `query` also writes the Lamport time to the snapshot. Internal queries do not
+    // have this effect.
+    const saveTime: SerfEffect = { kind: 'save-query-time', ltime }
+    if (name === '_serf_ping') return [saveTime]
+    if (name === '_serf_conflict') return [saveTime, ...this.#planVote(query, nowMs)]
+    if (isKeyQuery(name)) return [saveTime, { kind: 'key-query', query }]
+    return [saveTime, warning('ignored an unknown internal query', { name, bytes: payload.length })]
+  }
+
+  #planVote(query: ReceivedQuery, nowMs: number): SerfEffect[] {
+    const name = Buffer.from(query.message.payload).toString()
+    if (name === this.#config.name) return [] // a candidate does not vote
+    if (this.#plannedVotes.length >= PLANNED_VOTES_MAX)
+      return [warning('too many votes at once: ignored one', { name })]
+    const dueMs = nowMs + (query.deadlineMs - nowMs) * VOTE_DELAY_SHARE
+    this.#plannedVotes.push({ query, name, dueMs })
+    return []
+  }
+
+  #castVotes(nowMs: number): SerfEffect[] {
+    const dueVotes = this.#plannedVotes.filter(({ dueMs }) => dueMs <= nowMs)
+    this.#plannedVotes = this.#plannedVotes.filter(({ dueMs }) => dueMs > nowMs)
+    return dueVotes.flatMap(({ query, name }) => {
+      const payload = encodeVote(this.#members.get(name))
+      // `respond` would throw if the vote is too large or too late.
+      const canVote = this.responseFits(query.message, payload) && nowMs <= query.deadlineMs
+      return canVote ? this.respond(query, payload, nowMs) : []
+    })
+  }
+
+  #endNameVote(vote: NameVote, nowMs: number): SerfEffect[] {
+    this.#nameVote = undefined
+    const { undecidedReason } = vote
+    if (undecidedReason !== undefined) {
+      this.#nextNameVoteMs = nowMs + NAME_VOTE_PAUSE_MS
+      return [warning(undecidedReason, { member: this.#config.name })]
+    }
+    const event = vote.eventIfLost()
+    return event === undefined ? [] : [{ kind: 'event', event }]
+  }
+
+  #answer(query: QueryMessage, payload: Uint8Array, flags: number, nowMs: number): SerfEffect[] {
+    const response = this.#createResponse(query, payload, flags)
+    // Not sent over the network, because a node may be unable to reach its own address.
+    if (this.#isOwn(query)) return this.receiveResponse(response, nowMs)
+    const body = encodeSerfMessage(response)
+    const to = addressOf(query.addr, query.port)
+    if (to === undefined)
+      return [warning('cannot answer a query: it has no valid address', { name: query.name })]
+    return [{ kind: 'send', to, node: query.sourceNode, body }, ...this.#relay(query, body)]
+  }
+
+  #createResponse({ ltime, id }: QueryMessage, payload: Uint8Array, flags: number): QueryResponse {
+    return { type: 'queryResponse', ltime, id, from: this.#config.name, flags, payload }
+  }
+
+  /** Tells whether this node sent the query. A rival can have the same name. */
+  #isOwn({ sourceNode, addr, port }: QueryMessage): boolean {
+    const self = this.#members.get(this.#config.name)
+    return sourceNode === self?.name && port === self.port && sameBytes(addr, self.addr)
+  }
+
+  /** Sends an answer through `relayFactor` other members too, if there are that many. */
+  #relay(query: QueryMessage, inner: Uint8Array): SerfEffect[] {
+    const { addr, port, sourceNode, relayFactor } = query
+    if (relayFactor === 0 || this.#members.size <= relayFactor) return []
+    const destAddr = { ip: addr, port, zone: '' }
+    const body = encodeSerfMessage({ type: 'relay', destAddr, destName: sourceNode, inner })
+    if (body.length > this.#config.queryResponseBytesMax)
+      return [warning('a response is too large to be relayed; it was sent directly')]
+    const relays = this.#chooseRelays(relayFactor)
+    return relays.map(({ name, ip, port }) => ({ kind: 'send', to: { ip, port }, node: name, body }))
+  }
+
+  /** Picks at most `count` random members that can relay, with as many tries as Serf. */
+  #chooseRelays(count: number): SerfMember[] {
+    const members = this.#members.all()
+    const relays = new Set<SerfMember>()
+    for (let attempt = 0; attempt < 3 * members.length && relays.size < count; attempt++) {
+      const member = members[this.#random.below(members.length)] as SerfMember
+      const canRelay = member.status === 'alive' && member.protocolMax >= RELAY_PROTOCOL_MIN
+      if (canRelay && member.name !== this.#config.name) relays.add(member)
+    }
+    return [...relays]
+  }
+
+  #createMessage(params: QueryParams, self: SerfMember, timeoutMs: number): QueryMessage {
+    return {
+      type: 'query',
+      ltime: this.clock.time(),
+      id: this.#random.below(2 ** 31),
+      addr: self.addr,
+      port: self.port,
+      sourceNode: self.name,
+      filters: encodeFilters(params.filters ?? {}),
+      flags: params.wantAck === true ? QueryFlag.ack : 0,
+      relayFactor: params.relayFactor ?? 0,
+      timeoutNs: Math.min(Math.round(timeoutMs * 1e6), TIMEOUT_NS_MAX),
+      name: params.name,
+      payload: params.payload ?? new Uint8Array(0),
+    }
+  }
+}
+
+function addressOf(addr: Uint8Array, port: number): Address | undefined {
+  const ip = ipFromBytes(addr)
+  return ip === undefined || port === 0 ? undefined : { ip, port }
+}

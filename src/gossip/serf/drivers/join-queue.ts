@@ -1,0 +1,35 @@
+import { deferred } from '../../../base/tools/index.ts'
+
+/**
+ * Runs joins in parallel, because a join takes 10 s if an address does not answer. All running
+ * joins share the flag `ignoresOldEvents` of `SerfCore`. A join that needs the other value
+ * waits until they have ended.
+ */
+export class JoinQueue {
+  readonly #running = new Set<Promise<void>>()
+  #ignoreOldEvents = false
+  /** Resolves when all waiting joins have started. */
+  #lastStart: Promise<void> = Promise.resolve()
+  readonly #onIdle: () => void
+
+  constructor(onIdle: () => void) {
+    this.#onIdle = onIdle
+  }
+
+  async run<T>(ignoreOldEvents: boolean, join: () => Promise<T>): Promise<T> {
+    const ended = deferred()
+    this.#lastStart = this.#lastStart.then(async () => {
+      if (this.#ignoreOldEvents !== ignoreOldEvents) await Promise.all(this.#running)
+      this.#ignoreOldEvents = ignoreOldEvents
+      this.#running.add(ended.promise)
+    })
+    await this.#lastStart
+    try {
+      return await join()
+    } finally {
+      this.#running.delete(ended.promise)
+      ended.resolve()
+      if (this.#running.size === 0) this.#onIdle()
+    }
+  }
+}

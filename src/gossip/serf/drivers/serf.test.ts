@@ -1,0 +1,101 @@
+import { once } from 'node:events'
+import { createServer, type Socket } from 'node:net'
+import { expect, onTestFinished, test } from 'vitest'
+import { until } from '../../../../lab/harness/wait.ts'
+import { seededRandom, silentLog, systemClock } from '../../../base/tools/index.ts'
+import type { Serf } from './serf.ts'
+import { startSerf } from './start-serf.ts'
+
+const deps = { clock: systemClock, random: seededRandom(7), log: silentLog }
+
+async function started(name: string): Promise<Serf> {
+  const bind = { ip: '127.0.0.1', port: 0 }
+  const serf = await startSerf({ name, bind, profile: 'lan', tags: {} }, deps)
+  onTestFinished(() => serf.stop())
+  return serf
+}
+
+/** A peer that accepts connections and never sends anything. */
+async function silentPeer(): Promise<{ address: string; asked: Promise<unknown>; hangUp(): void }> {
+  const sockets = new Set<Socket>()
+  const hangUp = () => {
+    for (const socket of sockets) socket.destroy()
+  }
+  const server = createServer(socket => void sockets.add(socket))
+  server.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  onTestFinished(() => {
+    hangUp()
+    server.close()
+  })
+  const at = server.address()
+  if (at === null || typeof at === 'string') throw new Error('no port')
+  return { address: `127.0.0.1:${at.port}`, asked: once(server, 'connection'), hangUp }
+}
+
+test('an address that does not answer does not delay the join of another address', async () => {
+  const [self, other, silent] = await Promise.all([started('self'), started('other'), silentPeer()])
+  let isDone = false
+  const stuck = self.join([silent.address], { ignoreOldEvents: true }).finally(() => {
+    isDone = true
+  })
+  await silent.asked
+  const joined = await self.join([`127.0.0.1:${other.boundPort}`], { ignoreOldEvents: true })
+  expect(joined.contacted).toBe(1)
+  expect(isDone).toBe(false)
+  await self.stop()
+  expect((await stuck).contacted).toBe(0)
+})
+
+test('a node that no longer gossips accepts new tags without an error', async () => {
+  const self = await started('self')
+  await self.stop()
+  await self.setTags({ role: 'web' }) // a lost name stops gossip, but not the node's services
+})
+
+test('a join that wants old user events also runs while other joins that ignore them keep arriving', async () => {
+  const [self, other] = await Promise.all([started('self'), started('other')])
+  const [first, second] = await Promise.all([silentPeer(), silentPeer()])
+  const stuck = self.join([first.address], { ignoreOldEvents: true })
+  await first.asked
+  const order: string[] = []
+  const wanted = self
+    .join([`127.0.0.1:${other.boundPort}`], { ignoreOldEvents: false })
+    .then(() => order.push('wanted'))
+  const again = self.join([second.address], { ignoreOldEvents: true }).then(() => order.push('again'))
+  void second.asked.then(() => order.push('second asked'))
+  first.hangUp()
+  await Promise.all([stuck, wanted, second.asked])
+  second.hangUp()
+  await again
+  expect(order).toEqual(['wanted', 'second asked', 'again'])
+})
+
+test('two nodes have the same name only if both answer, and not if a node has moved to a new address', async () => {
+  const self = await started('self')
+  const join = async (name: string) => {
+    const node = await started(name)
+    await node.join([`127.0.0.1:${self.boundPort}`], { ignoreOldEvents: true })
+    return node
+  }
+  const portOf = (name: string) => self.members().find(member => member.name === name)?.port
+  const names = new Set<string>()
+  const readAlerts = () => {
+    for (const alert of self.alerts()) if (alert.code === 'name-claimed') names.add(alert.name)
+  }
+  const old = await join('moved')
+  await until(() => portOf('moved') !== undefined)
+  await old.stop() // it does not leave, as after a power cut
+  const moved = await join('moved')
+  await until(() => {
+    readAlerts()
+    return portOf('moved') === moved.boundPort
+  })
+  await join('twin')
+  await join('twin')
+  await until(() => {
+    readAlerts()
+    return names.has('twin')
+  })
+  expect([...names]).toEqual(['twin'])
+})

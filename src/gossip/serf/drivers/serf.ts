@@ -1,0 +1,468 @@
+import {
+  type Address,
+  deferred,
+  type Deps,
+  Feed,
+  formatAddress,
+  Listeners,
+  messageOf,
+  sleep,
+  TickTimer,
+  withTimeout,
+} from '../../../base/tools/index.ts'
+import type { JoinResult, Memberlist, MemberlistDelegate } from '../../memberlist/index.ts'
+import { isMemberEvent } from '../coalesce.ts'
+import type { Coordinate } from '../core/coordinate.ts'
+import type { SerfCore } from '../core/core.ts'
+import type { QueryAnswer, ReceivedQuery, SerfEffect } from '../effects.ts'
+import type {
+  DirectOptions,
+  Engine,
+  JoinOptions,
+  QueryParams,
+  SerfState,
+  SerfAlert,
+} from '../engine.ts'
+import { BroadcastTimeoutError, SerfStateError } from '../errors.ts'
+import type { ConflictLostEvent, QueryEvent, SerfEvent } from '../events.ts'
+import { type KeyOperation, KeyRequests } from '../keys/key-requests.ts'
+import type { LTime } from '../lamport.ts'
+import type { SerfMember } from '../member.ts'
+import { encodeTags, type Tags } from '../tags.ts'
+import { JoinQueue } from './join-queue.ts'
+import { answerKeyQuery } from '../keys/drivers/key-answers.ts'
+import { rejoin } from './rejoin.ts'
+import type { RetiredKeys } from '../keys/drivers/retired-keys.ts'
+import type { CompleteSerfConfig } from './serf-config.ts'
+import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
+import { KeyRepair } from '../keys/drivers/key-repair.ts'
+
+/** A public address gets packets of many scanners. */
+const STRANGERS_SHOWN_MAX = 3
+
+/** `alerts` lists a name conflict for this long after memberlist last reported it. */
+const CONFLICT_SHOWN_MS = 10 * 60_000
+const CONFLICTS_MAX = 32
+
+/** A running agent. `startSerf` creates it. */
+export class Serf implements Engine {
+  readonly coalescesEvents = false
+  readonly #config: CompleteSerfConfig
+  readonly #deps: Deps
+  readonly #core: SerfCore
+  readonly #snapshotFile: SnapshotFile | undefined
+  readonly #retiredKeys: RetiredKeys | undefined
+  readonly #keyRepair: KeyRepair
+  readonly #events: Listeners<SerfEvent>
+  readonly #changes: Listeners
+  /** The answers to this node's running queries, by the Lamport time of the query. */
+  readonly #answerFeeds = new Map<LTime, Feed<QueryAnswer>>()
+  readonly #keyRequests = new KeyRequests({
+    query: params => this.query(params),
+    memberCount: () => this.memberlist.aliveCount(),
+  })
+  /** Key queries are answered one by one, since each can write the keyring file. */
+  #lastKeyAnswer: Promise<void> = Promise.resolve()
+  readonly #stopping = new AbortController()
+  #memberlist: Memberlist | undefined
+  #tags: Tags
+  readonly #tickTimer: TickTimer
+  /** When no join runs any more, the core stops ignoring old user events. */
+  readonly #joins = new JoinQueue(() => (this.#core.ignoresOldEvents = false))
+  #stopped: Promise<void> | undefined
+  /**
+   * The names that two nodes use. The latest conflict is last. `rival` is the address of the
+   * node that is not in the member list.
+   */
+  readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
+  /** The names whose two addresses are being pinged. */
+  readonly #unconfirmedConflicts = new Set<string>()
+
+  /** @param retiredKeys undefined without encryption, or if removed keys have no grace time */
+  constructor(
+    config: CompleteSerfConfig,
+    deps: Deps,
+    core: SerfCore,
+    snapshotFile: SnapshotFile | undefined,
+    retiredKeys: RetiredKeys | undefined,
+  ) {
+    this.#config = config
+    this.#deps = deps
+    this.#core = core
+    this.#snapshotFile = snapshotFile
+    this.#retiredKeys = retiredKeys
+    const thisNode = {
+      keyring: config.keyring,
+      encode: (queries: readonly QueryParams[]) => core.queries.encodeDirect(queries),
+      send: (key: Uint8Array, to: Address, body: Uint8Array) =>
+        this.#memberlist?.sendUserWithKey(key, to, body),
+    }
+    this.#keyRepair = new KeyRepair(thisNode, deps)
+    this.#tags = config.tags
+    this.#tickTimer = new TickTimer(deps.clock, () => this.#perform(core.tick(this.#nowMs())))
+    this.#events = new Listeners('events', deps.log)
+    this.#changes = new Listeners('changes', deps.log)
+  }
+
+  /** @internal */
+  memberlistDelegate(): MemberlistDelegate {
+    const core = this.#core
+    return {
+      ackPayload: () => core.ackPayload(),
+      broadcasts: (overhead, budget) => core.broadcasts(overhead, budget),
+      queued: () => core.queued,
+      localState: () => core.localState(),
+      userMessage: (body, hasRetiredKey) =>
+        this.#perform(core.receive(body, this.#nowMs(), hasRetiredKey)),
+      mergeState: (state, isJoin) => this.#perform(core.mergeState(state, isJoin, this.#nowMs())),
+      changed: (change, member) => this.#perform(core.memberChanged(change, member, this.#nowMs())),
+      conflict: (member, rival) => {
+        void this.#confirmConflict(member.name, member, rival)
+        this.#perform(core.conflict(member.name, rival, this.#nowMs()))
+      },
+      retiredKeyUsed: (from, key) => this.#keyRepair.handleRetiredKey(from, key),
+      pingDone: (member, rttMs, payload) => this.#perform(core.pingDone(member.name, rttMs, payload)),
+    }
+  }
+
+  /** Gossips through `memberlist`, and starts to join the snapshot's peers. @internal */
+  start(memberlist: Memberlist, peers: readonly string[]): void {
+    this.#memberlist = memberlist
+    this.#scheduleTick()
+    this.#snapshotFile?.setClock(this.#core.clock.time())
+    const thisNode = {
+      join: async (address: string) => (await this.memberlist.join([address])).contacted > 0,
+      isAlone: () => this.state() === 'alive' && !this.#core.hasAlivePeer(),
+    }
+    void rejoin(peers, thisNode, this.#deps, this.#stopping.signal)
+  }
+
+  get memberlist(): Memberlist {
+    if (this.#memberlist === undefined) throw new SerfStateError('Serf has not started')
+    return this.#memberlist
+  }
+
+  get boundPort(): number {
+    return this.memberlist.boundPort
+  }
+
+  state(): SerfState {
+    return this.#core.state
+  }
+
+  local(): SerfMember {
+    const self = this.#core.member(this.#config.name)
+    if (self === undefined)
+      throw new SerfStateError('this node is not in its own member list; it was pruned')
+    return self
+  }
+
+  members(): SerfMember[] {
+    return this.#core.members()
+  }
+
+  tags(): Record<string, string> {
+    return { ...this.#tags }
+  }
+
+  stats(): Record<string, string> {
+    return {
+      ...this.#core.stats(),
+      health_score: String(this.memberlist.healthScore()),
+      encrypted: String(this.memberlist.keyring?.primary !== undefined),
+    }
+  }
+
+  coordinate(name: string): Coordinate | undefined {
+    return this.#core.coordinate(name)
+  }
+
+  alerts(): SerfAlert[] {
+    const alerts: SerfAlert[] = []
+    const { name } = this.#config
+    // A lost vote on this node's name leads to `shutdown` without a call of `stop`.
+    const hasLostName = this.state() === 'shutdown' && this.#stopped === undefined
+    if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
+    if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
+    const senders = this.memberlist.unknownKeySenders()
+    for (const { ip, member, isStranger } of senders)
+      if (!isStranger) alerts.push({ code: 'key-mismatch', ip, member })
+    for (const { ip } of senders.filter(({ isStranger }) => isStranger).slice(-STRANGERS_SHOWN_MAX))
+      alerts.push({ code: 'stranger-packets', ip })
+    return alerts
+  }
+
+  /**
+   * Records a conflict only if both addresses answer to the name. A host that has moved is also
+   * announced with two addresses for a while, but one of them is silent.
+   */
+  async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
+    const [memberlist, unconfirmed] = [this.#memberlist, this.#unconfirmedConflicts]
+    if (memberlist === undefined || unconfirmed.has(name) || unconfirmed.size >= CONFLICTS_MAX) return
+    unconfirmed.add(name)
+    const addresses = name === this.#config.name ? [rival] : [rival, { ip, port }]
+    const results = await Promise.all(addresses.map(address => memberlist.ping(name, address)))
+    unconfirmed.delete(name)
+    if (results.some(result => result !== 'answered')) return
+    this.#conflicts.delete(name) // otherwise `set` would not move the name to the end
+    this.#conflicts.set(name, { rival: formatAddress(rival), lastSeenMs: this.#nowMs() })
+    const [oldest] = this.#conflicts.keys()
+    if (oldest !== undefined && this.#conflicts.size > CONFLICTS_MAX) this.#conflicts.delete(oldest)
+  }
+
+  #nameConflicts(): SerfAlert[] {
+    return [...this.#conflicts].flatMap(([name, { rival, lastSeenMs }]) => {
+      const member = this.#core.member(name)
+      if (member?.status !== 'alive' || this.#nowMs() - lastSeenMs >= CONFLICT_SHOWN_MS) return []
+      const address = formatAddress(member)
+      if (address === rival) return [] // the member has moved, so there is no second node
+      return [{ code: 'name-claimed', name, address, rival } as const]
+    })
+  }
+
+  onEvent(listener: (event: SerfEvent) => void): () => void {
+    return this.#events.add(listener)
+  }
+
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /**
+   * @param addresses `host`, `host:port` or `name/host:port`
+   * @throws SerfStateError after a leave
+   */
+  async join(addresses: readonly string[], options: JoinOptions = {}): Promise<JoinResult> {
+    return this.#joins.run(options.ignoreOldEvents ?? false, () => this.#join(addresses, options))
+  }
+
+  /**
+   * This node still answers probes until `stop`. If a broadcast times out, the leave
+   * continues, as in Serf 0.9.7.
+   * @throws SerfStateError while another leave runs or after `stop`
+   */
+  async leave({ directTo = [] }: DirectOptions = {}): Promise<void> {
+    if (this.#core.state === 'left') return
+    if (this.#core.state === 'leaving') throw new SerfStateError('Leave already in progress')
+    if (this.#core.state === 'shutdown') throw new SerfStateError('Leave called after Shutdown')
+    this.#core.state = 'leaving'
+    this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordLeave())
+    void this.#snapshotFile?.flush(true) // the process may end soon
+    const { name, broadcastTimeoutMs, leavePropagateDelayMs } = this.#config
+    const delayMs = this.#core.hasAlivePeer() ? leavePropagateDelayMs : 0
+    // Sent before memberlist's leave message. Otherwise, this node would look failed.
+    await this.#logErrors('could not announce the leave in time', () =>
+      this.#broadcastLeave(name, { prune: false, directTo }),
+    )
+    await this.#logErrors('memberlist could not announce the leave in time', () =>
+      this.memberlist.leave(broadcastTimeoutMs),
+    )
+    await this.#logErrors('the agent was stopped before the leave had spread', () =>
+      sleep(this.#deps.clock, delayMs, this.#stopping.signal),
+    )
+    if (this.state() === 'leaving') this.#core.state = 'left'
+  }
+
+  /** If the member is alive, it refutes the leave and stays. @throws BroadcastTimeoutError */
+  async forceLeave(name: string, prune = false): Promise<void> {
+    await this.#broadcastLeave(name, { prune, directTo: [] })
+  }
+
+  /**
+   * @throws TagsTooLargeError before any change; MemberlistTimeoutError if gossip is too slow
+   */
+  async setTags(tags: Tags, { directTo = [] }: DirectOptions = {}): Promise<void> {
+    const meta = encodeTags(tags)
+    this.#tags = { ...tags }
+    if (this.state() === 'shutdown') return // for example after another node has won the name
+    await this.memberlist.updateMeta(meta, { directTo, timeoutMs: this.#config.broadcastTimeoutMs })
+  }
+
+  /** @throws MessageTooLargeError */
+  async userEvent(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
+    this.#perform(this.#core.events.send(name, payload, coalesce))
+  }
+
+  /** @throws MessageTooLargeError */
+  async query(params: QueryParams): Promise<Feed<QueryAnswer>> {
+    if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
+    const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())
+    // The core accepts only one ack and one response per member, so the feed needs no limit.
+    const answers = new Feed<QueryAnswer>(Number.POSITIVE_INFINITY, () => {
+      this.#core.queries.end(ltime)
+      this.#answerFeeds.delete(ltime)
+    })
+    this.#answerFeeds.set(ltime, answers)
+    this.#perform(effects)
+    return answers
+  }
+
+  /**
+   * Changes or lists the keys of all members. Never rejects.
+   * @param key in base64; undefined for `list`
+   */
+  keys(operation: KeyOperation, key?: string): ReturnType<KeyRequests['send']> {
+    return this.#keyRequests.send(operation, key)
+  }
+
+  /** Stops this node. Without an earlier `leave`, the other members see it as failed. */
+  stop(): Promise<void> {
+    this.#stopped ??= this.#stop()
+    return this.#stopped
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop()
+  }
+
+  async #stop(): Promise<void> {
+    await this.#stopGossip()
+    await this.#snapshotFile?.close()
+  }
+
+  /** Also called after a lost vote on this node's name. The snapshot file then stays open. */
+  async #stopGossip(): Promise<void> {
+    this.#core.state = 'shutdown'
+    this.#stopping.abort()
+    this.#keyRepair.close()
+    this.#retiredKeys?.close()
+    this.#tickTimer.stop()
+    for (const answers of this.#answerFeeds.values()) answers.end()
+    await this.#memberlist?.stop()
+  }
+
+  async #join(addresses: readonly string[], options: JoinOptions): Promise<JoinResult> {
+    if (this.#core.state !== 'alive')
+      throw new SerfStateError("Serf can't Join after Leave or Shutdown")
+    this.#core.ignoresOldEvents = options.ignoreOldEvents ?? false
+    const { signal } = options
+    const result = await this.memberlist.join(addresses, signal === undefined ? {} : { signal })
+    if (result.contacted > 0 && this.state() === 'alive')
+      this.#perform(this.#core.broadcastJoin(this.#nowMs()))
+    return result
+  }
+
+  /** Resolves when gossip has sent the leave message often enough. */
+  async #broadcastLeave(
+    name: string,
+    options: { readonly prune: boolean; readonly directTo: readonly string[] },
+  ): Promise<void> {
+    const { promise, resolve } = deferred()
+    this.#perform(
+      this.#core.broadcastLeave(name, this.#nowMs(), { ...options, onTransmitted: resolve }),
+    )
+    await withTimeout(promise, {
+      clock: this.#deps.clock,
+      timeoutMs: this.#config.broadcastTimeoutMs,
+      signal: this.#stopping.signal,
+      timeoutError: () => new BroadcastTimeoutError('timed out broadcasting node removal'),
+    })
+  }
+
+  async #logErrors(sentence: string, action: () => Promise<void>): Promise<void> {
+    try {
+      await action()
+    } catch (failure) {
+      this.#deps.log.warn({ reason: messageOf(failure) }, sentence)
+    }
+  }
+
+  #nowMs(): number {
+    return this.#deps.clock.nowMs()
+  }
+
+  #perform(effects: readonly SerfEffect[]): void {
+    for (const effect of effects) this.#performOne(effect)
+    if (this.#core.queued > 0) this.#memberlist?.scheduleGossip()
+    this.#snapshotFile?.setClock(this.#core.clock.time())
+    this.#scheduleTick()
+  }
+
+  #performOne(effect: SerfEffect): void {
+    switch (effect.kind) {
+      case 'event':
+        return this.#deliver(effect.event)
+      case 'query':
+        return this.#deliver(this.#createQueryEvent(effect.query))
+      case 'save-query-time':
+        return this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordQueryClock(effect.ltime))
+      case 'key-query':
+        this.#lastKeyAnswer = this.#lastKeyAnswer.then(() => this.#answerKeyQuery(effect.query))
+        return
+      case 'send':
+        return this.#memberlist?.sendUser(effect.to, effect.body, effect.node)
+      case 'send-until-acked':
+        return this.memberlist.sendUserUntilAcked(effect.nodes, effect.body)
+      case 'member-changed':
+        return this.#changes.notify()
+      case 'ping-rival':
+        return void this.#pingRival(effect.rival)
+      case 'join-failed-member':
+        return void this.#joinFailedMember(effect.address)
+      case 'ping-failed-member':
+        return this.memberlist.pingFailedMember(effect.node, effect.to)
+      case 'query-answer':
+        return this.#answerFeeds.get(effect.ltime)?.push(effect.answer)
+      case 'query-end':
+        return this.#answerFeeds.get(effect.ltime)?.end()
+      case 'warning':
+        return this.#deps.log.warn(effect.fields, effect.sentence)
+    }
+  }
+
+  #deliver(event: SerfEvent): void {
+    this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordEvent(event))
+    if (event.kind === 'conflict-lost') this.#stopAfterConflict(event)
+    this.#events.notify(event)
+    if (isMemberEvent(event)) this.#changes.notify()
+  }
+
+  async #pingRival(rival: Address): Promise<void> {
+    if ((await this.memberlist.ping(this.#config.name, rival)) === 'answered')
+      this.#core.queries.setRivalAlive()
+  }
+
+  #stopAfterConflict({ name, responses, matching }: ConflictLostEvent): void {
+    const sentence =
+      'another node keeps our name; this node stops gossiping, but its services keep running'
+    this.#deps.log.error({ member: name, responses, matching }, sentence)
+    void this.#logErrors('could not stop gossip', () => this.#stopGossip())
+  }
+
+  #createQueryEvent(query: ReceivedQuery): QueryEvent {
+    const { name, payload, ltime, id, sourceNode } = query.message
+    const respond = async (response: Uint8Array) => this.#respond(query, response)
+    return {
+      kind: 'query',
+      name,
+      payload,
+      ltime,
+      id,
+      sourceNode,
+      deadlineMs: query.deadlineMs,
+      respond,
+    }
+  }
+
+  #respond(query: ReceivedQuery, payload: Uint8Array): void {
+    this.#perform(this.#core.queries.respond(query, payload, this.#nowMs()))
+  }
+
+  async #answerKeyQuery(query: ReceivedQuery): Promise<void> {
+    const fits = (payload: Uint8Array) => this.#core.queries.responseFits(query.message, payload)
+    await this.#logErrors('could not answer a key query', async () =>
+      this.#respond(query, await answerKeyQuery(query.message, this.#config, fits, this.#retiredKeys)),
+    )
+  }
+
+  async #joinFailedMember(address: string): Promise<void> {
+    await this.#logErrors('could not join a failed member again', async () => {
+      const { contacted } = await this.memberlist.join([address])
+      if (contacted > 0) this.#deps.log.info({ address }, 'a failed member answers again')
+    })
+  }
+
+  #scheduleTick(): void {
+    if (this.#memberlist !== undefined) this.#tickTimer.schedule(this.#core.nextTickMs())
+  }
+}

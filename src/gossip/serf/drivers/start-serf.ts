@@ -1,0 +1,67 @@
+import { type Deps, Scope } from '../../../base/tools/index.ts'
+import { PROFILES, startMemberlist } from '../../memberlist/index.ts'
+import { SerfCore } from '../core/core.ts'
+import { Snapshot } from '../snapshot/snapshot.ts'
+import { encodeTags } from '../tags.ts'
+import { repairKeyringFile } from '../keys/drivers/keyring-file.ts'
+import { deleteRetiredKeys, RetiredKeys } from '../keys/drivers/retired-keys.ts'
+import { Serf } from './serf.ts'
+import { type CompleteSerfConfig, SERF_DEFAULTS, type SerfConfig } from './serf-config.ts'
+import { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
+
+/**
+ * Starts a Serf agent without RPC. It then tries to join the peers of its snapshot.
+ * @throws TagsTooLargeError, or memberlist's errors if it cannot listen
+ */
+export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortSignal): Promise<Serf> {
+  const config = { ...SERF_DEFAULTS, ...options }
+  const { name, bind, advertise, profile, keyring, compress, protocol, snapshotPath } = config
+  const meta = encodeTags(config.tags)
+  await using scope = new Scope()
+  const snapshot = new Snapshot(config.rejoinAfterLeave)
+  const snapshotFile =
+    snapshotPath === undefined ? undefined : new SnapshotFile(snapshotPath, snapshot, deps)
+  await snapshotFile?.open()
+  scope.defer(async () => snapshotFile?.close())
+  const otherNodes = [...snapshot.nodes].filter(([node]) => node !== name)
+  const peers = otherNodes.map(([node, address]) => `${node}/${address}`)
+  const { retransmitMult, gossipIntervalMs } = PROFILES[profile]
+  const pruneDelayMs = config.broadcastTimeoutMs + config.leavePropagateDelayMs
+  const core = new SerfCore(
+    { ...config, retransmitMult, gossipIntervalMs, pruneDelayMs, restored: snapshot.clocks },
+    deps.random,
+    deps.clock.nowMs(),
+  )
+  if (keyring !== undefined && config.keyringPath !== undefined)
+    await repairKeyringFile(config.keyringPath, keyring, deps.log)
+  const retiredKeys = await openRetiredKeys(config, deps)
+  scope.defer(() => retiredKeys?.close())
+  const serf = new Serf(config, deps, core, snapshotFile, retiredKeys)
+  // The minimum, maximum and current version of memberlist's protocol, then those of Serf's.
+  const versions = [1, 5, 2, 2, 5, protocol] as const
+  const memberlist = await startMemberlist(
+    { name, bind, advertise, profile, meta, versions, keyring, compress },
+    { ...deps, delegate: serf.memberlistDelegate() },
+    signal,
+  )
+  scope.move() // from now on, `serf` closes the files
+  serf.start(memberlist, peers)
+  return serf
+}
+
+/** Returns undefined if removed keys have no grace time, or if gossip is not encrypted. */
+async function openRetiredKeys(
+  config: CompleteSerfConfig,
+  deps: Deps,
+): Promise<RetiredKeys | undefined> {
+  const { keyring, keyringPath, keyGraceMs } = config
+  if (keyring?.primary === undefined) return undefined
+  if (keyGraceMs <= 0) {
+    // An earlier run with a grace time may have left a file of retired keys.
+    if (keyringPath !== undefined) await deleteRetiredKeys(keyringPath, deps.log)
+    return undefined
+  }
+  const retiredKeys = new RetiredKeys(keyring, keyringPath, keyGraceMs, deps)
+  await retiredKeys.open()
+  return retiredKeys
+}

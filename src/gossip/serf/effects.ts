@@ -1,0 +1,54 @@
+import type { Address, LogFields } from '../../base/tools/index.ts'
+import type { ConflictLostEvent, MemberEvent, UserEvent } from './events.ts'
+import type { LTime } from './lamport.ts'
+import type { SerfMember } from './member.ts'
+import type { QueryMessage } from './messages.ts'
+
+/** A received query whose filters match this node. */
+export interface ReceivedQuery {
+  readonly message: QueryMessage
+  readonly deadlineMs: number
+  hasResponded: boolean
+}
+
+export interface QueryAnswer {
+  readonly kind: 'ack' | 'response'
+  readonly from: string
+  readonly payload: Uint8Array
+}
+
+/** An action that the core wants its driver to perform. */
+export type SerfEffect =
+  | { readonly kind: 'event'; readonly event: MemberEvent | UserEvent | ConflictLostEvent }
+  /** Deliver the query to the application. */
+  | { readonly kind: 'query'; readonly query: ReceivedQuery }
+  /** Apply the key query to the keyring, write the keyring file, then answer. */
+  | { readonly kind: 'key-query'; readonly query: ReceivedQuery }
+  /** Write the Lamport time of a query to the snapshot. */
+  | { readonly kind: 'save-query-time'; readonly ltime: LTime }
+  | { readonly kind: 'send'; readonly to: Address; readonly node: string; readonly body: Uint8Array }
+  /** Send the message directly to each of these members, until they acknowledge it. */
+  | { readonly kind: 'send-until-acked'; readonly nodes: readonly string[]; readonly body: Uint8Array }
+  /** Notify listeners of a change that has no event, for example that a member is leaving. */
+  | { readonly kind: 'member-changed'; readonly member: SerfMember }
+  /** Ping the other node that has our name. If it answers, call `setRivalAlive`. */
+  | { readonly kind: 'ping-rival'; readonly rival: Address }
+  /**
+   * Join a failed member without a ping, as Serf does. The address has the form
+   * `name/ip:port`.
+   */
+  | { readonly kind: 'join-failed-member'; readonly address: string }
+  /**
+   * Ping a failed member, and join it if it answers. This costs less, so it is done more
+   * often.
+   */
+  | { readonly kind: 'ping-failed-member'; readonly node: string; readonly to: Address }
+  /** Give an answer to the caller of `query`. */
+  | { readonly kind: 'query-answer'; readonly ltime: LTime; readonly answer: QueryAnswer }
+  /** Tell the caller of `query` that no more answers follow. */
+  | { readonly kind: 'query-end'; readonly ltime: LTime }
+  | { readonly kind: 'warning'; readonly sentence: string; readonly fields: LogFields }
+
+export function warning(sentence: string, fields: LogFields = {}): SerfEffect {
+  return { kind: 'warning', sentence, fields }
+}

@@ -1,0 +1,46 @@
+import { assert, messageOf } from '../../../../base/tools/index.ts'
+import type { Keyring } from '../../../memberlist/index.ts'
+import { applyKeyQuery, isKeyQuery, shortenKeyList } from '../key-query.ts'
+import { encodeSerfMessage, QueryFlag, type QueryMessage } from '../../messages.ts'
+import { writeKeyringFile } from './keyring-file.ts'
+import type { RetiredKeys } from './retired-keys.ts'
+
+interface KeyringConfig {
+  readonly keyring?: Keyring | undefined
+  readonly keyringPath?: string | undefined
+}
+
+/**
+ * Applies a key query to the keyring, writes the keyring file, and encodes the response.
+ * @param fits tells whether a payload is small enough for a query response
+ */
+export async function answerKeyQuery(
+  { name, payload, flags }: QueryMessage,
+  config: KeyringConfig,
+  fits: (payload: Uint8Array) => boolean,
+  retiredKeys?: RetiredKeys,
+): Promise<Uint8Array> {
+  assert(isKeyQuery(name), `${name} is not a key query`)
+  // A removed key can still decrypt messages for a grace time. `KeyRepair` repeats an earlier
+  // removal (with `noBroadcast`), which must not start the grace time again.
+  const hasGraceTime = retiredKeys !== undefined && (flags & QueryFlag.noBroadcast) === 0
+  const { response, hasChanged } = applyKeyQuery(name, payload, config.keyring, hasGraceTime)
+  if (!hasChanged)
+    return encodeSerfMessage(shortenKeyList(response, answer => fits(encodeSerfMessage(answer))))
+  const error = await saveKeyring(config)
+  await retiredKeys?.update()
+  if (error === undefined) return encodeSerfMessage(response)
+  // The keyring has changed, but a restart would undo the change.
+  return encodeSerfMessage({ ...response, result: false, message: error })
+}
+
+/** Writes the keyring file. @returns the error, if any, in the wording of Serf */
+async function saveKeyring({ keyring, keyringPath }: KeyringConfig): Promise<string | undefined> {
+  if (keyring === undefined || keyringPath === undefined) return undefined
+  try {
+    await writeKeyringFile(keyringPath, keyring)
+    return undefined
+  } catch (failure) {
+    return `Failed to write keyring file: ${messageOf(failure)}`
+  }
+}

@@ -1,0 +1,105 @@
+import { chmod, link, realpath, rm, stat } from 'node:fs/promises'
+import {
+  hasCode,
+  type Log,
+  messageOf,
+  readRegularFile,
+  removeLeftoverTemporaries,
+  writeFileAtomic,
+} from '../../../../base/tools/index.ts'
+import { Keyring } from '../../../memberlist/index.ts'
+import { KeyringFileError } from '../../errors.ts'
+
+/** The same limit as for all configuration files. A keyring has only a few hundred bytes. */
+const FILE_BYTES_MAX = 4 * 1024 * 1024
+
+/**
+ * Parses a JSON list of keys in base64. The first key is the primary key.
+ * @throws Error if the list is invalid
+ */
+function parseKeyring(text: string): Keyring {
+  const content = parseSecretJson(text)
+  if (!Array.isArray(content) || content.length === 0) throw new TypeError('it has no keys')
+  return new Keyring(content.map(decodeKey))
+}
+
+/** Parses JSON that contains keys. An error of JSON.parse could bring a key into the log. */
+export function parseSecretJson(text: string): unknown {
+  try {
+    return JSON.parse(text)
+  } catch {
+    throw new SyntaxError('it is not JSON')
+  }
+}
+
+/** Returns the path of a copy, which the agent uses if the keyring file is damaged. */
+export function lastGoodKeyringPath(path: string): string {
+  return `${path}.last-good`
+}
+
+/** Saves a copy of the agent's keyring, and replaces a damaged keyring file. Never throws. */
+export async function repairKeyringFile(path: string, keyring: Keyring, log: Log): Promise<void> {
+  try {
+    const target = await realpath(path) // so that replacing the file keeps a symbolic link
+    if (!(await stat(target)).isFile()) return
+    await removeLeftoverTemporaries(target) // because they can contain keys
+    const text = await readRegularFile(target, FILE_BYTES_MAX)
+    try {
+      parseKeyring(text)
+    } catch (failure) {
+      const aside = `${target}.set-aside`
+      await rm(aside, { force: true })
+      await link(target, aside) // not a rename: if the next write fails, the file is still there
+      await writeFileAtomic(target, formatKeyring(keyring), 0o600)
+      const sentence =
+        'the keyring file was damaged; moved it aside and wrote it again from the last good copy'
+      log.error({ path, reason: messageOf(failure), aside }, sentence)
+    }
+    await writeFileAtomic(lastGoodKeyringPath(path), formatKeyring(keyring), 0o600)
+  } catch (failure) {
+    if (hasCode(failure, 'ENOENT')) return // the first change of the keys writes the file
+    const sentence =
+      'cannot save a copy of the keyring; if the keyring file gets damaged, this node cannot start'
+    log.warn({ path: lastGoodKeyringPath(path), reason: messageOf(failure) }, sentence)
+  }
+}
+
+/**
+ * Writes the keyring file, then its copy. An existing file keeps its mode, and a symbolic link
+ * stays a link. If the new copy cannot be written, the old copy is deleted, since it could
+ * bring a removed key back.
+ * @throws KeyringFileError or the system's error
+ */
+export async function writeKeyringFile(path: string, keyring: Keyring): Promise<void> {
+  const content = formatKeyring(keyring)
+  const mode = await modeOf(path) // undefined if there is no file yet
+  const target = mode === undefined ? path : await realpath(path)
+  await writeFileAtomic(target, content, 0o600)
+  if (mode !== undefined) await chmod(target, mode)
+  const copy = lastGoodKeyringPath(path)
+  await writeFileAtomic(copy, content, 0o600).catch(() => rm(copy, { force: true }))
+}
+
+function formatKeyring(keyring: Keyring): string {
+  const keys = keyring.keys.map(key => Buffer.from(key).toString('base64'))
+  return JSON.stringify(keys, undefined, 2)
+}
+
+function decodeKey(text: unknown): Uint8Array {
+  if (typeof text !== 'string' || !/^[A-Za-z0-9+/]+={0,2}$/.test(text))
+    throw new TypeError('a key is not valid base64')
+  return Buffer.from(text, 'base64')
+}
+
+/** Undefined if the file does not exist. @throws KeyringFileError */
+async function modeOf(path: string): Promise<number | undefined> {
+  try {
+    const stats = await stat(path)
+    if (!stats.isFile())
+      throw new KeyringFileError(`cannot use keyring file ${path}: it is not a regular file`)
+    return stats.mode & 0o777
+  } catch (failure) {
+    if (hasCode(failure, 'ENOENT')) return undefined
+    throw failure
+  }
+}

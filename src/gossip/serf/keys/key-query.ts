@@ -1,0 +1,91 @@
+import type { Keyring } from '../../memberlist/index.ts'
+import { messageOf } from '../../../base/tools/index.ts'
+import { ifValid } from '../../../base/codec/index.ts'
+import { decodeSerfMessage, type KeyResponse } from '../messages.ts'
+
+const KEY_QUERIES = [
+  '_serf_install-key',
+  '_serf_use-key',
+  '_serf_remove-key',
+  '_serf_list-keys',
+] as const
+export type KeyQuery = (typeof KEY_QUERIES)[number]
+
+export function isKeyQuery(name: string): name is KeyQuery {
+  return (KEY_QUERIES as readonly string[]).includes(name)
+}
+
+/**
+ * Applies a key query to the keyring.
+ * @param hasGraceTime true if a removed key should still decrypt messages (`Keyring.retire`)
+ * @returns the response, and whether the keyring has changed
+ */
+export function applyKeyQuery(
+  query: KeyQuery,
+  payload: Uint8Array,
+  keyring: Keyring | undefined,
+  hasGraceTime: boolean,
+): { response: KeyResponse; hasChanged: boolean } {
+  if (query === '_serf_list-keys') return { response: listKeys(keyring), hasChanged: false }
+  if (keyring?.primary === undefined) return refused('No keyring to modify (encryption not enabled)')
+  const key = requestedKey(payload)
+  if (key === undefined) return refused('') // Serf also gives no reason
+  const mustRetire = hasGraceTime && keyring.has(key) // `retire` would add unknown keys to the keyring
+  try {
+    if (query === '_serf_install-key') keyring.install(key)
+    else if (query === '_serf_use-key') keyring.use(key)
+    else if (mustRetire) keyring.retire(key)
+    else keyring.remove(key)
+    return { response: { ...EMPTY_RESPONSE, result: true }, hasChanged: true }
+  } catch (failure) {
+    return refused(messageOf(failure))
+  }
+}
+
+/** Shortens the list of keys until the response fits into its size limit. */
+export function shortenKeyList(
+  response: KeyResponse,
+  fits: (response: KeyResponse) => boolean,
+): KeyResponse {
+  const all = response.keys ?? []
+  let shortened = response
+  for (let count = all.length - 1; count >= 0 && !fits(shortened); count--) {
+    const message = `truncated key list response, showing first ${count} of ${all.length} keys`
+    shortened = { ...response, keys: all.slice(0, count), message }
+  }
+  return shortened
+}
+
+const EMPTY_RESPONSE = {
+  type: 'keyResponse',
+  keys: undefined,
+  message: '',
+  primaryKey: '',
+  result: false,
+} as const
+
+function refused(message: string): { response: KeyResponse; hasChanged: boolean } {
+  return { response: { ...EMPTY_RESPONSE, message }, hasChanged: false }
+}
+
+function listKeys(keyring: Keyring | undefined): KeyResponse {
+  if (keyring?.primary === undefined)
+    return { ...EMPTY_RESPONSE, message: 'Keyring is empty (encryption not enabled)' }
+  const toBase64 = (key: Uint8Array) => Buffer.from(key).toString('base64')
+  return {
+    ...EMPTY_RESPONSE,
+    keys: keyring.keys.map(toBase64),
+    primaryKey: toBase64(keyring.primary),
+    result: true,
+  }
+}
+
+const KEY_REQUEST_TYPE = 7
+
+function requestedKey(payload: Uint8Array): Uint8Array | undefined {
+  if (payload.length === 0) return undefined // an empty request crashes Serf
+  // Serf ignores the type in the first byte, but `decodeSerfMessage` needs the right one.
+  const message = Uint8Array.of(KEY_REQUEST_TYPE, ...payload.subarray(1))
+  const request = ifValid(() => decodeSerfMessage(message))
+  return request?.type === 'keyRequest' ? request.key : undefined
+}

@@ -1,0 +1,317 @@
+import { type Clock, type Deps, type Log, messageOf } from '../../../base/tools/index.ts'
+import type { QueryParams } from '../engine.ts'
+import type { QueryEvent, SerfEvent } from '../events.ts'
+import type { SerfMember } from '../member.ts'
+import {
+  type EventFilter,
+  EventFilterError,
+  matchesFilter,
+  parseEventFilters,
+} from '../event-filter.ts'
+import type { JoinResult } from '../../memberlist/index.ts'
+import type { RpcBackend, RpcQueryAnswers } from './backend.ts'
+import { filterMembers } from './member-filter.ts'
+import type { KeyOperation } from '../keys/key-requests.ts'
+import { formatJoinErrors } from './join-errors.ts'
+import { logLineFilter } from './log-line-filter.ts'
+import {
+  coordinateAnswer,
+  encodeRecord,
+  eventRecord,
+  keySummary,
+  member,
+  payload as payloadType,
+  type Seq,
+} from './records.ts'
+import type { RpcRequest } from './requests.ts'
+import { answerHeader } from './session.ts'
+
+/** Limits for one connection. No real client reaches them. */
+const STREAMS_MAX = 64
+const SENT_QUERIES_MAX = 64
+const RECEIVED_QUERIES_MAX = 4096
+
+export interface Answer {
+  readonly bytes: Uint8Array
+  /** Call this when `bytes` are in the send queue. For `leave`, wait until they are sent. */
+  readonly followUp?: () => void
+}
+
+/** Writes a record. If the client reads too slowly, drops the record and returns false. */
+type Push = (bytes: Uint8Array) => boolean
+
+/** Performs the requests of one RPC connection, without I/O. */
+export class RpcDispatcher {
+  readonly #backend: RpcBackend
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #push: Push
+  /** Maps the number of each `stream` request to its filters. */
+  readonly #streams = new Map<Seq, readonly EventFilter[]>()
+  /** The queries that the client can respond to, by handle. */
+  readonly #receivedQueries = new Map<Seq, QueryEvent>()
+  /** The answers to the client's own queries, until their deadlines. */
+  readonly #sentQueries = new Set<RpcQueryAnswers>()
+  #monitorSeq: Seq | undefined
+  #removeLogListener: (() => void) | undefined
+  #lastHandle = 0
+  #droppedCount = 0
+  #isEnded = false
+  #removeEventListener: (() => void) | undefined
+
+  constructor(backend: RpcBackend, deps: Omit<Deps, 'random'>, push: Push) {
+    this.#backend = backend
+    this.#clock = deps.clock
+    this.#log = deps.log
+    this.#push = push
+  }
+
+  /**
+   * Performs a request. If it fails, the answer has the error.
+   * @throws ExpressionRefusedError for an invalid regular expression. Then close the
+   * connection
+   */
+  async perform(request: RpcRequest): Promise<Answer> {
+    const { seq } = request
+    switch (request.command) {
+      case 'members':
+        return membersAnswer(seq, this.#backend.members())
+      case 'members-filtered':
+        return membersAnswer(seq, filterMembers(this.#backend.members(), request))
+      case 'stats':
+        return createAnswer(seq, '', encodeRecord(this.#backend.stats()))
+      case 'join':
+        return this.#join(seq, request.addresses, request.replay)
+      case 'leave': {
+        const answer = await answerAfter(seq, () => this.#backend.leave())
+        return { ...answer, followUp: () => this.#backend.afterLeave?.() }
+      }
+      case 'event': {
+        const { name, payload, coalesce } = request
+        return answerAfter(seq, () => this.#backend.userEvent(name, payload, coalesce))
+      }
+      case 'force-leave':
+        return answerAfter(seq, () => this.#backend.forceLeave(request.node, request.prune))
+      case 'tags':
+        return answerAfter(seq, () => this.#setTags(request.set, request.remove))
+      case 'stream':
+        return this.#startStream(seq, request.filters)
+      case 'stop':
+        this.#stop(request.startedSeq)
+        return createAnswer(seq)
+      case 'query':
+        return this.#query(request)
+      case 'respond':
+        return answerAfter(seq, () => this.#respond(request.handle, request.payload))
+      case 'monitor':
+        return this.#startMonitor(seq, request.level)
+      case 'get-coordinate':
+        return this.#coordinate(seq, request.node)
+      case 'list-keys':
+        return this.#keys(seq, 'list', '')
+      case 'install-key':
+        return this.#keys(seq, 'install', request.key)
+      case 'use-key':
+        return this.#keys(seq, 'use', request.key)
+      case 'remove-key':
+        return this.#keys(seq, 'remove', request.key)
+    }
+  }
+
+  /** Ends all streams, the monitor and the queries. Can be called twice. */
+  end(): void {
+    this.#isEnded = true
+    this.#removeEventListener?.()
+    this.#removeEventListener = undefined
+    this.#endMonitor()
+    this.#streams.clear()
+    this.#receivedQueries.clear()
+    for (const query of this.#sentQueries) query.close?.()
+    this.#sentQueries.clear()
+  }
+
+  #coordinate(seq: Seq, node: string): Answer {
+    const record = coordinateAnswer.encode(this.#backend.coordinate(node))
+    return createAnswer(seq, '', encodeRecord(record))
+  }
+
+  async #join(seq: Seq, addresses: readonly string[], replay: boolean): Promise<Answer> {
+    let result: JoinResult = { contacted: 0, errors: [] }
+    const failure = await errorOf(async () => {
+      result = await this.#backend.join(addresses, { ignoreOldEvents: !replay })
+    })
+    const error = failure || (result.contacted === 0 ? formatJoinErrors(result) : '')
+    return createAnswer(seq, error, encodeRecord({ Num: result.contacted }))
+  }
+
+  #setTags(set: Readonly<Record<string, string>>, remove: readonly string[]): Promise<void> {
+    const otherTags = Object.entries(this.#backend.tags()).filter(([name]) => !remove.includes(name))
+    return this.#backend.setTags({ ...Object.fromEntries(otherTags), ...set })
+  }
+
+  #startStream(seq: Seq, filterText: string): Answer {
+    const filters = parseFilters(filterText)
+    if (filters === undefined) return createAnswer(seq, 'Invalid event filter')
+    if (this.#streams.has(seq)) return createAnswer(seq, 'Stream with given sequence exists')
+    if (this.#streams.size >= STREAMS_MAX)
+      return createAnswer(seq, 'Too many streams on this connection')
+    const followUp = () => {
+      if (this.#isEnded) return
+      this.#streams.set(seq, filters)
+      this.#removeEventListener ??= this.#backend.onEvent(event => this.#sendEvent(event))
+    }
+    return { ...createAnswer(seq), followUp }
+  }
+
+  /** Stops the stream or the monitor that the request `startedSeq` has started. */
+  #stop(startedSeq: Seq): void {
+    if (this.#monitorSeq === startedSeq) this.#endMonitor()
+    this.#streams.delete(startedSeq)
+    if (this.#streams.size > 0) return
+    this.#removeEventListener?.()
+    this.#removeEventListener = undefined
+  }
+
+  #sendEvent(event: SerfEvent): void {
+    if (event.kind === 'conflict-lost') return // Serf's streams have no such event
+    for (const [seq, filters] of this.#streams) {
+      if (!filters.some(filter => matchesFilter(filter, event))) continue
+      const handle = event.kind === 'query' ? this.#createHandle(event) : 0
+      this.#pushRecord(seq, eventRecord(event, handle))
+    }
+  }
+
+  /** Returns a handle, with which the client can respond until the query's deadline. */
+  #createHandle(query: QueryEvent): number {
+    const nowMs = this.#clock.nowMs()
+    for (const [handle, { deadlineMs }] of this.#receivedQueries)
+      if (deadlineMs <= nowMs) this.#receivedQueries.delete(handle)
+    this.#lastHandle++
+    const canRespond = query.deadlineMs > nowMs && this.#receivedQueries.size < RECEIVED_QUERIES_MAX
+    if (canRespond) this.#receivedQueries.set(this.#lastHandle, query)
+    return this.#lastHandle
+  }
+
+  async #respond(handle: Seq, payload: Uint8Array): Promise<void> {
+    const query = this.#receivedQueries.get(handle)
+    if (query === undefined || query.deadlineMs <= this.#clock.nowMs())
+      throw new Error('No pending queries matching ID')
+    try {
+      await query.respond(payload)
+    } catch (failure) {
+      // Serf's message has "key query" for every query.
+      throw new Error(`failed to respond to key query: ${messageOf(failure)}`, { cause: failure })
+    }
+  }
+
+  async #query(request: RpcRequest<'query'>): Promise<Answer> {
+    const { seq } = request
+    if (!isQueryAllowed(request)) return createAnswer(seq, "Queries cannot contain the '_serf_' prefix")
+    if (this.#sentQueries.size >= SENT_QUERIES_MAX)
+      return createAnswer(seq, 'Too many queries on this connection')
+    try {
+      const answers = await this.#backend.query(request)
+      if (this.#isEnded) answers.close?.()
+      else this.#sentQueries.add(answers)
+      return { ...createAnswer(seq), followUp: () => void this.#pushAnswers(seq, answers) }
+    } catch (failure) {
+      return createAnswer(seq, messageOf(failure))
+    }
+  }
+
+  async #pushAnswers(seq: Seq, answers: RpcQueryAnswers): Promise<void> {
+    try {
+      for await (const { kind, from, payload } of answers) {
+        if (this.#isEnded) break
+        const body = kind === 'ack' ? null : payloadType.encode(payload)
+        this.#pushRecord(seq, encodeRecord({ From: from, Payload: body, Type: kind }))
+      }
+    } catch (failure) {
+      this.#log.warn({ reason: messageOf(failure) }, "an RPC client's query ended early")
+    }
+    this.#sentQueries.delete(answers)
+    this.#pushRecord(seq, encodeRecord({ From: '', Payload: null, Type: 'done' }))
+  }
+
+  async #keys(seq: Seq, operation: KeyOperation, key: string): Promise<Answer> {
+    const { error, keys, ...summary } = await this.#backend.keys(operation, key)
+    const record = keySummary.encode({ ...summary, keys: operation === 'list' ? keys : undefined })
+    return createAnswer(seq, error, encodeRecord(record))
+  }
+
+  /** Sends the latest log lines, then each new line. @param level the lowest level to send */
+  #startMonitor(seq: Seq, level: string): Answer {
+    const isWanted = logLineFilter(level)
+    if (isWanted === undefined) return createAnswer(seq, `Unknown log level: ${level.toUpperCase()}`)
+    if (this.#monitorSeq !== undefined) return createAnswer(seq, 'Monitor already exists')
+    this.#monitorSeq = seq
+    const sendLine = (line: string) => {
+      if (isWanted(line)) this.#pushRecord(seq, encodeRecord({ Log: line }))
+    }
+    const followUp = () => {
+      const { logs } = this.#backend
+      if (logs === undefined || this.#isEnded) return
+      for (const line of logs.recent()) sendLine(line)
+      this.#removeLogListener = logs.onLine(sendLine)
+    }
+    return { ...createAnswer(seq), followUp }
+  }
+
+  #endMonitor(): void {
+    this.#removeLogListener?.()
+    this.#removeLogListener = undefined
+    this.#monitorSeq = undefined
+  }
+
+  #pushRecord(seq: Seq, record: Uint8Array): void {
+    if (this.#isEnded) return
+    if (!this.#push(Buffer.concat([answerHeader(seq, ''), record]))) {
+      if (this.#droppedCount++ === 0)
+        this.#log.warn({}, 'an RPC client reads too slowly; dropping its records')
+      return
+    }
+    const dropped = this.#droppedCount
+    // Reset this first: if the client has a monitor, the warning calls `#pushRecord` again.
+    this.#droppedCount = 0
+    if (dropped > 0)
+      this.#log.warn({ dropped }, 'an RPC client reads again; some of its records were dropped')
+  }
+}
+
+function createAnswer(seq: Seq, error = '', body: Uint8Array = new Uint8Array(0)): Answer {
+  return { bytes: Buffer.concat([answerHeader(seq, error), body]) }
+}
+
+function membersAnswer(seq: Seq, members: readonly SerfMember[]): Answer {
+  return createAnswer(seq, '', encodeRecord({ Members: members.map(member.encode) }))
+}
+
+/** If the action fails, the answer has the error. */
+async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Answer> {
+  return createAnswer(seq, await errorOf(action))
+}
+
+/** @returns the message of the action's error; empty if it has succeeded */
+async function errorOf(action: () => Promise<void>): Promise<string> {
+  try {
+    await action()
+    return ''
+  } catch (failure) {
+    return messageOf(failure) || 'unknown error'
+  }
+}
+
+function parseFilters(text: string): EventFilter[] | undefined {
+  try {
+    return parseEventFilters(text)
+  } catch (failure) {
+    if (failure instanceof EventFilterError) return undefined
+    throw failure
+  }
+}
+
+/** Clients cannot send Serf's internal queries, except the ping of `serf reachability`. */
+function isQueryAllowed({ name, payload }: QueryParams): boolean {
+  const isPing = name === '_serf_ping' && (payload?.length ?? 0) === 0
+  return isPing || !name.startsWith('_serf_')
+}

@@ -1,0 +1,309 @@
+import type { Socket } from 'node:net'
+import { type Clock, Feed, systemClock } from '../../../../base/tools/index.ts'
+import { asMap, asText, type Decoded, wire } from '../../../../base/codec/index.ts'
+import type { Coordinate } from '../../core/coordinate.ts'
+import type { SerfMember } from '../../member.ts'
+import type { QueryAnswer } from '../../effects.ts'
+import type { QueryParams } from '../../engine.ts'
+import type { KeyOperation, KeySummary } from '../../keys/key-requests.ts'
+import {
+  RpcAuthError,
+  RpcClosedError,
+  RpcProtocolError,
+  RpcRefusedError,
+  type RpcTarget,
+} from '../errors.ts'
+import {
+  bool,
+  coordinateAnswer,
+  count,
+  type Fields,
+  keySummary,
+  member,
+  membersFromFields,
+  payload,
+  text,
+} from '../records.ts'
+import type { Reply } from '../reply-reader.ts'
+import {
+  AUTH_FAILED,
+  AUTH_REQUIRED,
+  type RequestBody,
+  RPC_VERSION,
+  type RpcCommand,
+} from '../requests.ts'
+import { type CallOptions, openSocket, RpcConnection } from './connection.ts'
+
+/** If this many records wait to be read, new records are dropped. */
+const FEED_RECORDS_MAX = 4096
+
+interface RpcClientOptions {
+  readonly authKey?: string
+  /** Limit for connecting, handshake and authentication together. */
+  readonly timeoutMs: number
+  /** Limit for each later answer. Default 60 000. With 0, there is no limit. */
+  readonly answerTimeoutMs?: number
+  readonly clock?: Clock
+}
+
+/** RE2 expressions. The agent adds `^` and `$`. A missing expression matches everything. */
+export interface MembersFilter {
+  readonly name?: string
+  readonly status?: string
+  readonly tags?: Readonly<Record<string, string>>
+}
+
+const eventFields = wire.record({
+  /** For example `member-join`, `user` or `query`. */
+  kind: ['Event', text],
+  /** Only for member events. */
+  members: ['Members', wire.list(member)],
+  /** Only for user events and queries. */
+  name: ['Name', text],
+  payload: ['Payload', payload],
+  ltime: ['LTime', count],
+  /** Only for queries: identifies the query in `respond`. */
+  handle: ['ID', count],
+  /** Only for user events. */
+  coalesce: ['Coalesce', bool],
+})
+
+/** An event from a stream. `fields` is the record as the agent has sent it. */
+export type RpcEventRecord = wire.TypeOf<typeof eventFields> & {
+  readonly fields: ReadonlyMap<string, Decoded>
+}
+
+/** A key command has failed on some nodes. `answer` has the details. */
+export class RpcKeyError extends RpcRefusedError {
+  readonly answer: KeySummary
+
+  constructor(message: string, answer: KeySummary) {
+    super(message)
+    this.answer = answer
+  }
+}
+
+/**
+ * Events, log lines or answers as they arrive, until `stop`, an abort, or a query's deadline.
+ */
+export interface RpcSubscription<T> extends AsyncIterable<T> {
+  /** Ends `for await`. The agent sends no more events or log lines. Can be called twice. */
+  stop(): Promise<void>
+}
+
+/**
+ * Connects to the RPC server of a Muster or Serf agent, and authenticates.
+ * @throws RpcUnreachableError, RpcTimedOutError, RpcAuthError, RpcProtocolError, or the
+ * signal's reason
+ */
+export async function connectRpc(
+  address: RpcTarget,
+  { authKey, timeoutMs, answerTimeoutMs = 60_000, clock = systemClock }: RpcClientOptions,
+  signal?: AbortSignal,
+): Promise<RpcClient> {
+  signal?.throwIfAborted()
+  const deadlineMs = clock.nowMs() + timeoutMs
+  const socket = await openSocket(address, { timeoutMs, clock }, signal)
+  const client = new RpcClient(socket, { clock, answerTimeoutMs }, signal)
+  try {
+    await client.logIn(authKey, Math.max(1, deadlineMs - clock.nowMs()))
+    return client
+  } catch (failure) {
+    client.close()
+    throw failure
+  }
+}
+
+/**
+ * One connection to an agent. Every method can throw RpcRefusedError (with the agent's own
+ * message), RpcAuthError, RpcClosedError, RpcTimedOutError or RpcProtocolError.
+ */
+export class RpcClient implements Disposable {
+  readonly #answerTimeoutMs: number
+  readonly #connection: RpcConnection
+
+  /** @param signal closes the connection */
+  constructor(
+    socket: Socket,
+    options: { readonly clock: Clock; readonly answerTimeoutMs: number },
+    signal?: AbortSignal,
+  ) {
+    this.#answerTimeoutMs = options.answerTimeoutMs
+    this.#connection = new RpcConnection(socket, options, signal)
+  }
+
+  /** `connectRpc` calls this. */
+  async logIn(authKey: string | undefined, timeoutMs: number): Promise<void> {
+    await this.#call('handshake', { version: RPC_VERSION }, { timeoutMs })
+    if (authKey !== undefined && authKey !== '') await this.#call('auth', { authKey }, { timeoutMs })
+  }
+
+  /** If an expression in the filter is invalid, the agent closes the connection. */
+  async members(filter?: MembersFilter): Promise<SerfMember[]> {
+    if (filter === undefined) return decode(await this.#call('members', {}), membersFromFields)
+    const { name = '', status = '', tags = {} } = filter
+    return decode(await this.#call('members-filtered', { name, status, tags }), membersFromFields)
+  }
+
+  /** @returns how many of `addresses` have answered. @throws RpcRefusedError if none has */
+  async join(addresses: readonly string[], replay = false): Promise<number> {
+    const body = await this.#call('join', { addresses, replay })
+    return decode(body, fields => count.decode(fields.get('Num')))
+  }
+
+  /**
+   * The agent leaves the cluster, answers, and stops.
+   * @param extraMs the answer may take this much longer than other answers
+   */
+  async leave(extraMs = 0): Promise<void> {
+    await this.#call('leave', {}, { timeoutMs: this.#answerTimeoutMs + extraMs })
+  }
+
+  async forceLeave(node: string, prune = false): Promise<void> {
+    await this.#call('force-leave', { node, prune })
+  }
+
+  async event(name: string, payload: Uint8Array, coalesce = true): Promise<void> {
+    await this.#call('event', { name, payload, coalesce })
+  }
+
+  /** Sets and removes tags of the agent. Its other tags stay. */
+  async tags(set: Readonly<Record<string, string>>, remove: readonly string[] = []): Promise<void> {
+    await this.#call('tags', { set, remove })
+  }
+
+  /**
+   * Returns the agent's statistics by section. For example, `agent.name` is the node's name.
+   */
+  async stats(): Promise<Record<string, Record<string, string>>> {
+    return decode(await this.#call('stats', {}), fields =>
+      Object.fromEntries(Array.from(fields, ([name, section]) => [name, textsOf(asMap(section))])),
+    )
+  }
+
+  async coordinate(node: string): Promise<Coordinate | undefined> {
+    return decode(await this.#call('get-coordinate', { node }), coordinateAnswer.decode)
+  }
+
+  /**
+   * Lists or changes the encryption keys of all members.
+   * @param key in base64; absent for `list`
+   * @throws RpcKeyError if a node has failed or has not answered
+   */
+  async keys(operation: KeyOperation, key = ''): Promise<KeySummary> {
+    const command = operation === 'list' ? 'list-keys' : (`${operation}-key` as const)
+    const reply = await this.#connection.call(command, { key }) // error replies also have a summary
+    if (isAuthError(reply.error)) throw new RpcAuthError(reply.error)
+    const record = decode(reply.body, keySummary.decode)
+    const summary = { ...record, keys: record.keys ?? {} }
+    if (reply.error !== '') throw new RpcKeyError(reply.error, summary)
+    return summary
+  }
+
+  /** Responds to a query that a stream of this connection has delivered. */
+  async respond(handle: number, payload: Uint8Array): Promise<void> {
+    await this.#call('respond', { handle, payload })
+  }
+
+  /** @param filters for example `member-join,user:deploy`; empty for all */
+  async events(filters = '', signal?: AbortSignal): Promise<RpcSubscription<RpcEventRecord>> {
+    const decodeEvent = (fields: Fields) => ({ ...eventFields.decode(fields), fields })
+    return this.#subscribe('stream', { filters }, decodeEvent, signal)
+  }
+
+  /** Subscribes to the agent's log. @param level TRACE, DEBUG, INFO, WARN or ERR */
+  async monitor(level: string, signal?: AbortSignal): Promise<RpcSubscription<string>> {
+    return this.#subscribe('monitor', { level }, fields => text.decode(fields.get('Log')), signal)
+  }
+
+  /** Sends a query. Gives acknowledgements and responses until the query's deadline. */
+  async query(params: QueryParams, signal?: AbortSignal): Promise<RpcSubscription<QueryAnswer>> {
+    return this.#subscribe('query', params, decodeAnswer, signal)
+  }
+
+  close(): void {
+    this.#connection.end(new RpcClosedError())
+  }
+
+  [Symbol.dispose](): void {
+    this.close()
+  }
+
+  async #call<C extends RpcCommand>(
+    command: C,
+    body: RequestBody<C>,
+    options?: CallOptions,
+  ): Promise<Fields> {
+    const reply = await this.#connection.call(command, body, options)
+    throwIfRefused(reply)
+    return reply.body
+  }
+
+  /** @param decoder returns undefined for a record that only marks the end */
+  async #subscribe<T, C extends RpcCommand>(
+    command: C,
+    body: RequestBody<C>,
+    decoder: (record: Fields) => T | undefined,
+    signal?: AbortSignal,
+  ): Promise<RpcSubscription<T>> {
+    signal?.throwIfAborted()
+    const connection = this.#connection
+    const onAbort = () => feed.end()
+    const feed = new Feed<Fields>(FEED_RECORDS_MAX, () => signal?.removeEventListener('abort', onAbort))
+    const reply = await connection.call(command, body, { feed })
+    throwIfRefused(reply)
+    if (signal?.aborted === true) onAbort()
+    signal?.addEventListener('abort', onAbort, { once: true })
+    let mustStop = command !== 'query' // a query ends by itself
+    return {
+      async stop() {
+        feed.close()
+        if (!mustStop || !connection.isOpen) return
+        mustStop = false
+        await connection.call('stop', { startedSeq: reply.seq })
+        connection.removeFeed(reply.seq)
+      },
+      async *[Symbol.asyncIterator]() {
+        for await (const record of feed) {
+          const item = decode(record, decoder)
+          if (item === undefined) return
+          yield item
+        }
+      },
+    }
+  }
+}
+
+function isAuthError(error: string): boolean {
+  return error === AUTH_REQUIRED || error === AUTH_FAILED
+}
+
+function throwIfRefused({ error }: Reply): void {
+  if (isAuthError(error)) throw new RpcAuthError(error)
+  if (error !== '') throw new RpcRefusedError(error)
+}
+
+/** @throws RpcProtocolError if the record does not have the expected form */
+function decode<T>(fields: Fields, decoder: (fields: Fields) => T): T {
+  try {
+    return decoder(fields)
+  } catch (cause) {
+    throw new RpcProtocolError("the agent's answer does not fit the command", { cause })
+  }
+}
+
+function textsOf(section: Fields): Record<string, string> {
+  return Object.fromEntries(Array.from(section, ([key, value]) => [key, asText(value)]))
+}
+
+const answerFields = wire.record({
+  from: ['From', text],
+  type: ['Type', text],
+  payload: ['Payload', payload],
+})
+
+/** Returns undefined for the last record of a query, which has no sender (serf-rpc §4.11). */
+function decodeAnswer(fields: Fields): QueryAnswer | undefined {
+  const { from, type, payload } = answerFields.decode(fields)
+  return from === '' ? undefined : { kind: type === 'ack' ? 'ack' : 'response', from, payload }
+}

@@ -1,0 +1,183 @@
+import { connect, type Socket } from 'node:net'
+import { type Clock, type Feed, messageOf, type Timer } from '../../../../base/tools/index.ts'
+import {
+  RpcClosedError,
+  RpcProtocolError,
+  type RpcTarget,
+  RpcTimedOutError,
+  RpcUnreachableError,
+} from '../errors.ts'
+import { encodeRecord, type Fields, type Seq, text } from '../records.ts'
+import {
+  ANSWERS_WITH_BODY,
+  AUTH_REQUIRED,
+  encodeRequestBody,
+  type RequestBody,
+  type RpcCommand,
+} from '../requests.ts'
+import { type Reply, ReplyReader } from '../reply-reader.ts'
+
+export interface CallOptions {
+  /** With 0, there is no limit. Default: `answerTimeoutMs` of the connection. */
+  readonly timeoutMs?: number
+  /** Receives the records that the agent sends after the answer. */
+  readonly feed?: Feed<Fields>
+}
+
+/** A request that the agent has not answered yet. */
+interface Call {
+  readonly expectsBody: boolean
+  readonly feed: Feed<Fields> | undefined
+  readonly timer: Timer | undefined
+  resolve(answer: Reply): void
+  reject(failure: Error): void
+}
+
+/** Sends requests over one socket. If the socket closes, all open calls and feeds fail. */
+export class RpcConnection {
+  readonly #socket: Socket
+  readonly #clock: Clock
+  readonly #answerTimeoutMs: number
+  readonly #reader = new ReplyReader((seq, error) => this.#hasBody(seq, error))
+  readonly #calls = new Map<Seq, Call>()
+  readonly #feeds = new Map<Seq, Feed<Fields>>()
+  #lastSeq = 0
+  #endReason: Error | undefined
+
+  constructor(
+    socket: Socket,
+    { clock, answerTimeoutMs }: { readonly clock: Clock; readonly answerTimeoutMs: number },
+    signal?: AbortSignal,
+  ) {
+    this.#socket = socket
+    this.#clock = clock
+    this.#answerTimeoutMs = answerTimeoutMs
+    const onAbort = () =>
+      this.end(signal?.reason instanceof Error ? signal.reason : new RpcClosedError())
+    signal?.addEventListener('abort', onAbort, { once: true })
+    socket.on('data', chunk => this.#receive(chunk))
+    socket.on('error', cause => this.end(new RpcClosedError({ cause })))
+    socket.on('close', () => {
+      signal?.removeEventListener('abort', onAbort)
+      this.end(new RpcClosedError())
+    })
+  }
+
+  get isOpen(): boolean {
+    return this.#endReason === undefined
+  }
+
+  /**
+   * Sends a request. If the agent refuses it, the answer has the error.
+   * @throws RpcClosedError, RpcTimedOutError, RpcProtocolError, or the signal's reason
+   */
+  call<C extends RpcCommand>(
+    command: C,
+    body: RequestBody<C>,
+    options: CallOptions = {},
+  ): Promise<Reply> {
+    if (this.#endReason !== undefined) return Promise.reject(this.#endReason)
+    const seq = ++this.#lastSeq
+    const { feed, timeoutMs = this.#answerTimeoutMs } = options
+    const bytes = Buffer.concat([
+      encodeRecord({ Command: command, Seq: seq }),
+      encodeRequestBody(command, body),
+    ])
+    return new Promise((resolve, reject) => {
+      // Ends the connection: if an answer came late, `#hasBody` could not tell if it has a
+      // body.
+      const onTimeout = () => this.end(new RpcTimedOutError(command, timeoutMs))
+      const timer = timeoutMs === 0 ? undefined : this.#clock.after(timeoutMs, onTimeout)
+      const expectsBody = ANSWERS_WITH_BODY.has(command)
+      this.#calls.set(seq, { expectsBody, feed, timer, resolve, reject })
+      this.#socket.write(bytes)
+    })
+  }
+
+  /** Call this only when the agent sends no more records for the request. */
+  removeFeed(seq: Seq): void {
+    this.#feeds.delete(seq)
+  }
+
+  /** Closes the socket. Open requests and feeds fail with `reason`. Can be called twice. */
+  end(reason: Error): void {
+    if (this.#endReason !== undefined) return
+    this.#endReason = reason
+    this.#socket.destroy()
+    for (const call of this.#calls.values()) {
+      call.timer?.cancel()
+      call.reject(reason)
+    }
+    this.#calls.clear()
+    for (const feed of this.#feeds.values()) feed.end(reason)
+    this.#feeds.clear()
+  }
+
+  /** Tells whether a body follows a header (serf-rpc §5). */
+  #hasBody(seq: Seq, error: string): boolean {
+    const call = this.#calls.get(seq)
+    if (call !== undefined) return call.expectsBody && error !== AUTH_REQUIRED
+    return this.#feeds.has(seq) && error === '' // a record of a stream, monitor or query
+  }
+
+  #receive(chunk: Uint8Array): void {
+    try {
+      this.#reader.receive(chunk)
+      for (let reply = this.#reader.next(); reply !== undefined; reply = this.#reader.next())
+        this.#handle(reply)
+    } catch (cause) {
+      this.end(new RpcProtocolError(`the agent's answer is not RPC: ${messageOf(cause)}`, { cause }))
+    }
+  }
+
+  /** Gives a reply to its call or its feed. Other replies are ignored, as in Serf's client. */
+  #handle(reply: Reply): void {
+    const { seq, error, body } = reply
+    const call = this.#calls.get(seq)
+    if (call === undefined) {
+      if (error === '') this.#feeds.get(seq)?.push(body)
+      if (text.decode(body.get('Type')) === 'done') this.removeFeed(seq) // the last record of a query
+      return
+    }
+    this.#calls.delete(seq)
+    call.timer?.cancel()
+    if (call.feed !== undefined && error === '') this.#feeds.set(seq, call.feed)
+    call.resolve(reply)
+  }
+}
+
+/** @throws RpcUnreachableError or the signal's reason */
+export function openSocket(
+  address: RpcTarget,
+  { timeoutMs, clock }: { readonly timeoutMs: number; readonly clock: Clock },
+  signal: AbortSignal | undefined,
+): Promise<Socket> {
+  return new Promise((resolve, reject) => {
+    const socket =
+      typeof address === 'string'
+        ? connect(address)
+        : connect({ host: address.ip, port: address.port, noDelay: true })
+    const finish = () => {
+      timer.cancel()
+      signal?.removeEventListener('abort', onAbort)
+      socket.removeAllListeners('error')
+    }
+    const fail = (failure: Error) => {
+      finish()
+      socket.on('error', () => {}).destroy() // without a listener, an error ends the process
+      reject(failure)
+    }
+    const onAbort = () => fail(signal?.reason instanceof Error ? signal.reason : new Error('aborted'))
+    const onTimeout = () => {
+      const cause = new Error(`no connection in ${timeoutMs} ms`)
+      fail(new RpcUnreachableError(address, { cause }))
+    }
+    const timer = clock.after(timeoutMs, onTimeout)
+    signal?.addEventListener('abort', onAbort, { once: true })
+    socket.once('connect', () => {
+      finish()
+      resolve(socket)
+    })
+    socket.once('error', cause => fail(new RpcUnreachableError(address, { cause })))
+  })
+}

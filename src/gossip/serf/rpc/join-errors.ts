@@ -1,0 +1,47 @@
+import { messageOf } from '../../../base/tools/index.ts'
+import type { JoinResult } from '../../memberlist/index.ts'
+
+/** Formats the errors of a join as Serf does. The text is empty if there are no errors. */
+export function formatJoinErrors({ errors }: JoinResult): string {
+  if (errors.length === 0) return ''
+  const head = errors.length === 1 ? '1 error occurred:' : `${errors.length} errors occurred:`
+  return `${head}\n${errors.map(({ address, error }) => `\t* ${errorText(address, error)}\n`).join('')}\n`
+}
+
+/**
+ * Formats an error of Node.js as Go does, for example
+ * `Failed to join 10.0.0.7: dial tcp 10.0.0.7:7946: connect: connection refused`. Unknown
+ * errors keep their message.
+ */
+function errorText(address: string, error: unknown): string {
+  const cause = error instanceof Error ? error.cause : undefined
+  const { code, syscall, hostname } = (cause ?? {}) as {
+    code?: string
+    syscall?: string
+    hostname?: string
+  }
+  if (syscall === 'getaddrinfo')
+    return `Failed to resolve ${address}: lookup ${hostname ?? address}: no such host`
+  // If the lookup succeeded, the error starts with the peer's address, as in `10.0.0.7:7946:
+  // ...`.
+  const [, peer, host = '', reason] =
+    /^((\[[^\]\s]+\]|[^:\s]+):\d+): (.*)$/s.exec(messageOf(error)) ?? []
+  if (peer === undefined)
+    return `Failed to ${isUnresolved(error) ? 'resolve' : 'join'} ${address}: ${messageOf(error)}`
+  const dialError = syscall === 'connect' ? DIAL_ERRORS[code ?? ''] : undefined
+  const detail = dialError === undefined ? reason : `dial tcp ${peer}: ${dialError}`
+  const ip = host.replace(/[[\]]/g, '') // IPv6 addresses have brackets
+  return `Failed to join ${ip}: ${detail}`
+}
+
+const DIAL_ERRORS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: 'connect: connection refused',
+  EHOSTUNREACH: 'connect: no route to host',
+  ENETUNREACH: 'connect: network is unreachable',
+  ETIMEDOUT: 'i/o timeout',
+}
+
+/** Tells whether memberlist has found no IP address for the target. */
+function isUnresolved(error: unknown): boolean {
+  return error instanceof Error && 'code' in error && error.code === 'MEMBERLIST_TARGET'
+}

@@ -1,0 +1,137 @@
+import { createHash, timingSafeEqual } from 'node:crypto'
+import { ValueScanner } from '../../../base/codec/index.ts'
+import { decodeRecord, encodeRecord, type Fields, type Seq, seq, text } from './records.ts'
+import {
+  AUTH_FAILED,
+  AUTH_REQUIRED,
+  COMMANDS_WITHOUT_BODY,
+  REQUEST_BODIES,
+  RPC_VERSION,
+  type RpcRequest,
+} from './requests.ts'
+
+/** Larger requests are refused, to limit the memory. Serf's largest event has 9 KiB. */
+export const REQUEST_BYTES_MAX = 256 * 1024
+
+/** The next action of the driver. */
+export type SessionStep =
+  /** Wait for more bytes. */
+  | { readonly kind: 'wait' }
+  /** Write the bytes, then call `next` again. */
+  | { readonly kind: 'answer'; readonly bytes: Uint8Array }
+  /** Write the bytes, if there are any, then close the connection. */
+  | { readonly kind: 'close'; readonly bytes?: Uint8Array; readonly reason: string }
+  /** Perform the request, write the answer, then call `next` again. */
+  | { readonly kind: 'perform'; readonly request: RpcRequest }
+
+/**
+ * The agent's side of an RPC connection, without I/O. Turns bytes into steps for the driver.
+ */
+export class RpcSession {
+  readonly #scanner = new ValueScanner(REQUEST_BYTES_MAX)
+  readonly #authKey: string
+  #hasHandshake = false
+  #isAuthenticated: boolean
+  /** From the last header. If a header lacks a field, the old value stays (serf-rpc §1.2). */
+  #command = ''
+  #seq: Seq = 0
+  /** True if the header of a request has arrived, but not its body. */
+  #isBodyNext = false
+  #closeReason: string | undefined
+
+  /** @param authKey the key that clients have to send. Empty if they need none */
+  constructor(authKey: string) {
+    this.#authKey = authKey
+    this.#isAuthenticated = authKey === ''
+  }
+
+  get pendingBytes(): number {
+    return this.#scanner.pendingBytes
+  }
+
+  get isLoggedIn(): boolean {
+    return this.#hasHandshake && this.#isAuthenticated
+  }
+
+  receive(chunk: Uint8Array): void {
+    if (this.#closeReason === undefined) this.#scanner.push(chunk)
+  }
+
+  next(): SessionStep {
+    if (this.#closeReason !== undefined) return { kind: 'close', reason: this.#closeReason }
+    try {
+      return this.#next()
+    } catch (malformed) {
+      return this.#close(malformed instanceof Error ? malformed.message : 'malformed input')
+    }
+  }
+
+  #next(): SessionStep {
+    const bytes = this.#scanner.take()
+    if (bytes === undefined) return { kind: 'wait' }
+    const fields = decodeRecord(bytes)
+    if (this.#isBodyNext) return this.#handleBody(fields)
+    if (fields.has('Command')) this.#command = text.decode(fields.get('Command'))
+    if (fields.has('Seq')) this.#seq = seq.decode(fields.get('Seq'))
+    return this.#handleHeader()
+  }
+
+  /** Only some errors close the connection, as in Serf (serf-rpc §3). */
+  #handleHeader(): SessionStep {
+    const command = this.#command
+    if (command !== 'handshake' && !this.#hasHandshake)
+      return this.#answerAndClose('Handshake required')
+    if (command !== 'handshake' && command !== 'auth' && !this.#isAuthenticated)
+      return this.#answer(AUTH_REQUIRED)
+    if (COMMANDS_WITHOUT_BODY.some(name => name === command))
+      return { kind: 'perform', request: { seq: this.#seq, command } as RpcRequest }
+    if (!Object.hasOwn(REQUEST_BODIES, command)) return this.#answerAndClose('Unsupported command')
+    this.#isBodyNext = true
+    return this.#next() // the body may have arrived with the header
+  }
+
+  #handleBody(fields: Fields): SessionStep {
+    this.#isBodyNext = false
+    const command = this.#command as keyof typeof REQUEST_BODIES
+    if (command === 'handshake') return this.#handshake(REQUEST_BODIES.handshake.decode(fields).version)
+    if (command === 'auth') return this.#authenticate(REQUEST_BODIES.auth.decode(fields).authKey)
+    const request = { seq: this.#seq, command, ...REQUEST_BODIES[command].decode(fields) } as RpcRequest
+    return { kind: 'perform', request }
+  }
+
+  #handshake(version: number): SessionStep {
+    if (version !== RPC_VERSION) return this.#answer('Unsupported IPC version')
+    if (this.#hasHandshake) return this.#answer('Handshake already performed')
+    this.#hasHandshake = true
+    return this.#answer('')
+  }
+
+  #authenticate(key: string): SessionStep {
+    if (!isSameSecret(key, this.#authKey)) return this.#answer(AUTH_FAILED)
+    this.#isAuthenticated = true
+    return this.#answer('')
+  }
+
+  #answer(error: string): SessionStep {
+    return { kind: 'answer', bytes: answerHeader(this.#seq, error) }
+  }
+
+  #answerAndClose(error: string): SessionStep {
+    return { ...this.#close(error), bytes: answerHeader(this.#seq, error) }
+  }
+
+  #close(reason: string): { kind: 'close'; reason: string } {
+    this.#closeReason = reason
+    return { kind: 'close', reason }
+  }
+}
+
+export function answerHeader(seq: Seq, error: string): Uint8Array {
+  return encodeRecord({ Error: error, Seq: seq })
+}
+
+/** Compares in constant time, so that the duration does not help to guess the key. */
+function isSameSecret(a: string, b: string): boolean {
+  const digest = (text: string) => createHash('sha256').update(text).digest()
+  return timingSafeEqual(digest(a), digest(b))
+}

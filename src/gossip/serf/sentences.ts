@@ -1,0 +1,46 @@
+/** The alerts of gossip, with their words. */
+import { type AlertTypes, has, ifKnown, NO_ANSWER, say } from '../../base/tools/index.ts'
+import type { SerfAlert } from './index.ts'
+
+const OTHER_KEY =
+  'uses a ring key that this node does not have. All hosts need the same key. To compare: muster keys --list. On the wrong host, write the right one at `encrypt` in muster.yaml (in a container: MUSTER_CLUSTER_ENCRYPT), then restart its agent'
+
+export const SERF_ALERTS: AlertTypes<SerfAlert> = {
+  'name-clash': {
+    topic: 'host',
+    level: 'error',
+    subject: ({ name }) => name,
+    title: has('the name of another host'),
+    sentence: ({ name, rival }) =>
+      say`${name} has lost its name: another host${ifKnown` (${rival})`} is also called ${name}, so this one does not gossip any more; change node.name here and restart the agent`,
+  },
+  'name-claimed': {
+    topic: 'member',
+    level: 'error',
+    subject: ({ name }) => name,
+    title: has('the name of another host'),
+    sentence: ({ name, address, rival }) =>
+      say`two hosts are called ${name}: ${address} and ${rival}; ${rival} gets no traffic until its node.name is changed`,
+  },
+  'key-mismatch': {
+    topic: 'member',
+    level: 'error',
+    subject: ({ member, ip }) => member ?? ip,
+    title: has('another ring key'),
+    sentence: ({ member, ip }) => say`${ifKnown`${member} (${ip})` || ip} ${OTHER_KEY}`,
+  },
+  'stranger-packets': {
+    topic: 'member',
+    level: 'notice',
+    subject: ({ ip }) => ip,
+    sentence: ({ ip }) =>
+      say`${ip} sends packets that this node cannot read, and they have no effect. If it is a host of yours, it ${OTHER_KEY}`,
+  },
+  'serf-silent': {
+    topic: 'host',
+    level: 'error',
+    title: { ...NO_ANSWER, prefix: 'The Serf agent of' },
+    sentence: ({ address }) =>
+      say`the Serf agent at ${address} does not answer; Muster uses the last known members. To test the agent: serf info -rpc-addr=${address}`,
+  },
+}

@@ -1,0 +1,152 @@
+import { formatAddress } from '../../../base/tools/index.ts'
+import type { SerfEvent } from '../events.ts'
+import type { LTime } from '../lamport.ts'
+
+/** The file can grow to the larger of these sizes before it is compacted, as in Serf. */
+const COMPACT_BYTES_MIN = 128 * 1024
+const COMPACT_BYTES_PER_MEMBER = 256
+
+const INITIAL_CLOCKS = { clock: 0, 'event-clock': 0, 'query-clock': 0 }
+type ClockName = keyof typeof INITIAL_CLOCKS
+
+const LINE_STARTS = [
+  'alive: ',
+  'not-alive: ',
+  'clock: ',
+  'event-clock: ',
+  'query-clock: ',
+  'coordinate: ',
+  'leave',
+  '#',
+]
+
+/**
+ * The members and clocks in Serf's snapshot file. The `record` methods return the lines to
+ * append to the file.
+ */
+export class Snapshot {
+  readonly #nodes = new Map<string, string>()
+  readonly #rejoinAfterLeave: boolean
+  #clocks: Record<ClockName, LTime> = { ...INITIAL_CLOCKS }
+  #hasLeft = false
+
+  constructor(rejoinAfterLeave: boolean) {
+    this.#rejoinAfterLeave = rejoinAfterLeave
+  }
+
+  get clocks(): { clock: LTime; eventClock: LTime; queryClock: LTime } {
+    const clocks = this.#clocks
+    return { clock: clocks.clock, eventClock: clocks['event-clock'], queryClock: clocks['query-clock'] }
+  }
+
+  /** Maps the name of each alive member to its `ip:port`. */
+  get nodes(): ReadonlyMap<string, string> {
+    return this.#nodes
+  }
+
+  get fileBytesMax(): number {
+    return Math.max(COMPACT_BYTES_MIN, COMPACT_BYTES_PER_MEMBER * this.#nodes.size)
+  }
+
+  /** Applies the complete lines of a file. @returns the number of invalid lines */
+  replay(text: string): number {
+    const lines = text.split('\n').slice(0, -1)
+    return lines.filter(line => !this.#replayLine(line)).length
+  }
+
+  /** True if a file has content, but is not a snapshot. */
+  static isForeign(text: string): boolean {
+    const lines = text.split('\n')
+    const incompleteLine = lines.pop() ?? ''
+    const content = lines.filter(line => line !== '' && !line.startsWith('#'))
+    const isSnapshotLine = (line: string) => LINE_STARTS.some(start => line.startsWith(start))
+    if (content.length > 0) return !content.some(isSnapshotLine)
+    // Only the incomplete last line is left. A crash can have cut it anywhere, even after
+    // `ali`.
+    const isCutStart = LINE_STARTS.some(start => start.startsWith(incompleteLine))
+    return !isCutStart && !isSnapshotLine(incompleteLine)
+  }
+
+  recordEvent(event: SerfEvent): string {
+    if (this.#hasLeft) return ''
+    switch (event.kind) {
+      case 'user':
+        return this.#advance('event-clock', event.ltime)
+      case 'query':
+        return this.#advance('query-clock', event.ltime)
+      case 'member-join':
+        return event.members.map(member => this.#addNode(member.name, formatAddress(member))).join('')
+      case 'member-leave':
+      case 'member-failed':
+        return event.members.map(member => this.#removeNode(member.name)).join('')
+      default:
+        return ''
+    }
+  }
+
+  /** Unlike the other clocks, the member clock is also recorded after a leave, as in Serf. */
+  recordMemberClock(ltime: LTime): string {
+    return this.#advance('clock', ltime)
+  }
+
+  recordQueryClock(ltime: LTime): string {
+    return this.#hasLeft ? '' : this.#advance('query-clock', ltime)
+  }
+
+  recordLeave(): string {
+    this.#hasLeft = true
+    if (!this.#rejoinAfterLeave) this.#nodes.clear()
+    return 'leave\n'
+  }
+
+  /** Returns the shortest file with the same content. */
+  compacted(): string {
+    const alive = [...this.#nodes].map(([name, address]) => `alive: ${name} ${address}\n`)
+    const leave = this.#hasLeft ? ['leave\n'] : []
+    const clocks = Object.entries(this.#clocks).map(([name, ltime]) => `${name}: ${ltime}\n`)
+    return [...alive, ...leave, ...clocks].join('')
+  }
+
+  #advance(name: ClockName, ltime: LTime): string {
+    if (ltime <= this.#clocks[name]) return ''
+    this.#clocks[name] = ltime
+    return `${name}: ${ltime}\n`
+  }
+
+  #addNode(name: string, address: string): string {
+    if (/[\n\r]/.test(name)) return '' // the name would add a line to the file
+    this.#nodes.set(name, address)
+    return `alive: ${name} ${address}\n`
+  }
+
+  #removeNode(name: string): string {
+    if (/[\n\r]/.test(name)) return '' // `#addNode` has ignored this member
+    this.#nodes.delete(name)
+    return `not-alive: ${name}\n`
+  }
+
+  /** @returns false if the line is invalid */
+  #replayLine(line: string): boolean {
+    if (line.startsWith('#') || line.startsWith('coordinate: ')) return true
+    if (line === 'leave') {
+      if (this.#rejoinAfterLeave) return true
+      this.#nodes.clear()
+      this.#clocks = { ...INITIAL_CLOCKS } // Serf resets them too
+      return true
+    }
+    const [, name, address] = /^alive: (.+) (.*)$/s.exec(line) ?? []
+    if (name !== undefined && address !== undefined) {
+      this.#nodes.set(name, address)
+      return true
+    }
+    const [, removedName] = /^not-alive: (.+)$/s.exec(line) ?? []
+    if (removedName !== undefined) {
+      this.#nodes.delete(removedName)
+      return true
+    }
+    const [, clockName, ltime] = /^(clock|event-clock|query-clock): (\d{1,16})$/.exec(line) ?? []
+    if (clockName === undefined || !Number.isSafeInteger(Number(ltime))) return false
+    this.#clocks[clockName as ClockName] = Number(ltime)
+    return true
+  }
+}

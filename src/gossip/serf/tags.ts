@@ -1,0 +1,53 @@
+import { MusterError } from '../../base/tools/index.ts'
+import { asMap, asText, decodeMsgpack, encodeMsgpack, ifValid } from '../../base/codec/index.ts'
+
+export type Tags = Readonly<Record<string, string>>
+
+/** The size limit of memberlist's Meta field, which contains the encoded tags. */
+export const TAGS_BYTES_MAX = 512
+
+/** The encoded tags are longer than 512 bytes. No tags were changed. */
+export class TagsTooLargeError extends MusterError {
+  readonly code = 'SERF_TAGS_TOO_LARGE'
+  readonly bytes: number
+
+  constructor(bytes: number, advice?: string) {
+    super(
+      `Encoded length of tags exceeds limit of ${TAGS_BYTES_MAX} bytes${advice ? `. ${advice}` : ''}`,
+    )
+    this.bytes = bytes
+  }
+}
+
+/**
+ * First byte of encoded tags. Without this byte, Meta is the text of the tag `role`, as in
+ * Serf before protocol 3.
+ */
+const TAGS_MAGIC = 0xff
+
+/**
+ * Returns '' if the tag is missing. `hasOwn` excludes inherited names such as `constructor`.
+ */
+export function tagValue(tags: Tags, name: string): string {
+  return Object.hasOwn(tags, name) ? (tags[name] ?? '') : ''
+}
+
+/** @throws TagsTooLargeError above 512 bytes */
+export function encodeTags(tags: Tags): Uint8Array {
+  const meta = encodeMsgpack(new Map(Object.entries(tags)), 'old', TAGS_MAGIC)
+  if (meta.length > TAGS_BYTES_MAX) throw new TagsTooLargeError(meta.length)
+  return meta
+}
+
+/**
+ * Decodes the tags in a member's Meta. If Meta is malformed, returns no tags. Unlike Serf,
+ * does not keep the tags before the error, because some tags alone could describe a wrong
+ * endpoint.
+ */
+export function decodeTags(meta: Uint8Array): { readonly tags: Tags; readonly isValid: boolean } {
+  if (meta[0] !== TAGS_MAGIC) return { tags: { role: Buffer.from(meta).toString() }, isValid: true }
+  const tags = ifValid(() =>
+    Array.from(asMap(decodeMsgpack(meta, 1).value), ([name, value]) => [name, asText(value)]),
+  )
+  return { tags: Object.fromEntries(tags ?? []) as Tags, isValid: tags !== undefined }
+}

@@ -1,0 +1,118 @@
+import { expect, test } from 'vitest'
+import { type Log, silentLog } from '../../base/tools/index.ts'
+import { decodeTags, type Engine, encodeTags, TagsTooLargeError } from '../../gossip/serf/index.ts'
+import { makeServiceSpec, type ServiceStatus } from '../supervisor/index.ts'
+import { readEndpoints } from '../../cluster/tags/endpoints.ts'
+import { assertTagsFit, NodeTags } from './node-tags.ts'
+
+const endpoint = { pool: 'web', port: 30_000, weight: 200 }
+const web = makeServiceSpec('web', ['true'], endpoint)
+
+function tagsWith(state: ServiceStatus['state'], id = 'a'): NodeTags {
+  const status = { name: 'web', state, instance: { id }, endpoint } as ServiceStatus
+  return new NodeTags({ dc: 'x' }, [web], {
+    log: silentLog,
+    supervisor: { services: () => [status] },
+    file: undefined,
+  })
+}
+
+test('the tag of a pool is empty until an endpoint is ready', () => {
+  expect(tagsWith('starting').all()).toEqual({ dc: 'x', 'pool.web': '' })
+  expect(tagsWith('ready').all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
+})
+
+test('a node announces only the drained instance as draining, and stops announcing a withdrawn one', () => {
+  const tags = tagsWith('stopping')
+  tags.drain('web', 'a')
+  expect(tags.all()).toMatchObject({ 'pool.web': '30000*200!' })
+  tags.withdraw('web', 'a')
+  expect(tags.all()).toMatchObject({ 'pool.web': '' })
+  const next = tagsWith('ready', 'b')
+  next.drain('web', 'a')
+  next.withdraw('web', 'a')
+  expect(next.all()).toMatchObject({ 'pool.web': '30000*200' })
+})
+
+test('a node announces its tags only after a change, and users cannot set the tag of a pool', async () => {
+  const told: object[] = []
+  const setTags = async (tags: object) => void told.push(tags)
+  const serf = { members: () => [], local: () => ({ name: 'web-1' }), setTags } as unknown as Engine
+  const tags = tagsWith('ready')
+  tags.follow(serf, tags.all())
+  await tags.set({ dc: 'x', 'pool.web': '1' })
+  await tags.set({ dc: 'y', 'pool.web': '1' })
+  expect(told).toEqual([{ dc: 'y', 'pool.web': '30000*200' }])
+})
+
+test('the agent refuses tags that would become too long when all endpoints are ready', () => {
+  const own = { note: 'x'.repeat(485) }
+  expect(() => assertTagsFit(own, [])).not.toThrow()
+  expect(() => assertTagsFit(own, [web])).toThrow(TagsTooLargeError)
+})
+
+/** @param step the difference between two ports */
+function hostWith(count: number, step: number, log: Log = silentLog) {
+  const endpoints = Array.from({ length: count }, (_, i) => ({
+    pool: 'web',
+    port: 20_000 + i * step,
+    weight: 1,
+  }))
+  const specs = endpoints.map((endpoint, i) => makeServiceSpec(`web-${i}`, ['true'], endpoint))
+  const services = endpoints.map(
+    (endpoint, i) =>
+      ({ name: `web-${i}`, state: 'ready', instance: { id: 'a' }, endpoint }) as ServiceStatus,
+  )
+  const tags = new NodeTags({ dc: 'x' }, specs, {
+    log,
+    supervisor: { services: () => services },
+    file: undefined,
+  })
+  const portsOf = () => {
+    const { tags: received } = decodeTags(encodeTags(tags.all()))
+    return readEndpoints(received, 'web').endpoints.map(({ port }) => port)
+  }
+  return { tags, specs, portsOf, ports: endpoints.map(({ port }) => port) }
+}
+
+test('balancers get all 200 servers of a host whose ports are consecutive, also while some drain', () => {
+  const { tags, specs, portsOf, ports } = hostWith(200, 1)
+  expect(() => assertTagsFit({ dc: 'x' }, specs)).not.toThrow()
+  expect(portsOf()).toEqual(ports)
+  for (const service of [3, 50, 51, 120]) tags.drain(`web-${service}`, 'a')
+  expect(portsOf()).toEqual(ports)
+})
+
+test('if the ports of 200 servers are not consecutive, as many as fit are announced, with one warning', () => {
+  const warnings: string[] = []
+  const warn = (_: object, text: string) => void warnings.push(text)
+  const { tags, specs, portsOf, ports } = hostWith(200, 2, { ...silentLog, warn })
+  expect(() => assertTagsFit({ dc: 'x' }, specs)).not.toThrow()
+  expect(portsOf()).toEqual(ports.slice(0, 82))
+  tags.drain('web-0', 'a')
+  expect(portsOf().length).toBeGreaterThan(80)
+  expect(warnings).toHaveLength(1)
+})
+
+test('containers are announced beside services, as many as fit into the tags', () => {
+  const tags = tagsWith('ready')
+  tags.setContainers(
+    Array.from({ length: 99 }, (_, i) => ({ pool: `site${i}`, port: 4000 + i, weight: 1 })),
+  )
+  expect(tags.all()).toMatchObject({
+    'pool.web': '30000*200',
+    'pool.site0': '4000?',
+    'pool.site9': '4009?',
+  })
+  expect(() => encodeTags(tags.all())).not.toThrow()
+})
+
+test('six services with scale fit into the tags of a host, and twelve are refused with advice', () => {
+  const scale = { min: 2, max: 2, down_after: 1_000 }
+  const many = (length: number) =>
+    Array.from({ length }, (_, i) =>
+      makeServiceSpec(`app${i}`, ['x'], { pool: `app${i}`, hasAutoPort: true, scale }),
+    )
+  expect(() => assertTagsFit({}, many(6))).not.toThrow()
+  expect(() => assertTagsFit({}, many(12))).toThrow('Put some services on other hosts')
+})

@@ -1,0 +1,165 @@
+import {
+  backoffMs,
+  type Clock,
+  messageOf,
+  type Random,
+  sleep,
+  type Timer,
+} from '../../base/tools/index.ts'
+import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.ts'
+
+/** Says which log goes where. */
+export interface LogCopy<Line extends LogLine = LogLine> {
+  readonly source: LogSource<Line>
+  readonly sink: LogSink<Line>
+  /** The position at which the copy begins, as `LogSource.read` takes it. */
+  readonly after: string
+  /** Keeps the position for the next agent, when the sink has the lines before it. It must not reject. */
+  readonly savePosition?: (position: string) => Promise<void>
+  /** Hears of each attempt to copy a page, also an empty one. */
+  readonly onAttempt: (attempt: Attempt) => void
+  /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
+  readonly random?: Random
+  /** The time for one write. Default: 10 s. */
+  readonly writeMsMax?: number
+  /** Ends the time for the remaining lines after the stop. Default: they get a second. */
+  readonly timeUp?: AbortSignal
+}
+
+export type Attempt =
+  | { readonly problem: string }
+  | { readonly count: number; readonly rejected: Rejected | undefined }
+
+const POLL_MS = 250
+const RETRY = { minMs: 500, maxMs: 5_000 }
+const WRITE_MS_MAX = 10_000
+const LAST_LINES_MS = 1_000
+/** After the stop, a sink that is down gets so many attempts, in two seconds. */
+const LAST_ATTEMPTS = 8
+
+/**
+ * Follows a log into a sink: reads a page, writes it, saves the position. After a failure the same page
+ * is sent again, and the later lines stay in the log. Never rejects.
+ * @param stop ends the copy. The remaining lines still get some time, see `timeUp`
+ */
+export async function copyLog<Line extends LogLine>(
+  copy: LogCopy<Line>,
+  clock: Clock,
+  stop: AbortSignal,
+): Promise<void> {
+  using deadline = new Deadline(copy, clock, stop)
+  const copier = new PageCopier(copy, deadline)
+  let lastAttempts = LAST_ATTEMPTS
+  while (!deadline.over.aborted) {
+    const isLast = stop.aborted
+    const outcome = await copier.copyPage()
+    if (isLast && (outcome === 'done' || (outcome === 'failed' && --lastAttempts === 0))) return
+    const retryMs = isLast ? POLL_MS : retryMsAfter(copier.failures, copy.random)
+    // Also a pause of 0 lets the agent do other work.
+    const pauseMs = { more: 0, done: POLL_MS, failed: retryMs }[outcome]
+    await sleep(clock, pauseMs, isLast ? deadline.over : stop).catch(() => undefined)
+  }
+}
+
+function retryMsAfter(failures: number, random: Random | undefined): number {
+  return backoffMs(RETRY, failures - 1) * (1 - (random?.float() ?? 0) / 2)
+}
+
+class PageCopier<Line extends LogLine> {
+  /** The number of failures since the last success. */
+  failures = 0
+  readonly #copy: LogCopy<Line>
+  readonly #deadline: Deadline
+  #position: string
+  /** The page that the sink has not confirmed. */
+  #page: SourcePage<Line> | undefined
+
+  constructor(copy: LogCopy<Line>, deadline: Deadline) {
+    this.#copy = copy
+    this.#deadline = deadline
+    this.#position = copy.after
+  }
+
+  async copyPage(): Promise<'more' | 'done' | 'failed'> {
+    const { source, sink, onAttempt, savePosition } = this.#copy
+    try {
+      const { lines, next, more } = (this.#page ??= await source.read(this.#position))
+      const rejected =
+        lines.length > 0 ? await this.#deadline.limit(signal => sink.write(lines, signal)) : undefined
+      const wasRepeated = this.failures > 0 // then `more` is out of date
+      this.#page = undefined
+      this.failures = 0
+      onAttempt({ count: lines.length, rejected: rejected ?? undefined })
+      if (next !== this.#position) await savePosition?.(next)
+      this.#position = next
+      return more || wasRepeated ? 'more' : 'done'
+    } catch (failure) {
+      this.failures++
+      onAttempt({ problem: messageOf(failure) })
+      return 'failed'
+    }
+  }
+}
+
+type TimeLimits = Pick<LogCopy, 'writeMsMax' | 'timeUp'>
+
+/** Limits the time of each write, and the time of all writes after the stop. */
+class Deadline implements Disposable {
+  readonly #over = new AbortController()
+  readonly over = this.#over.signal
+  readonly #limits: TimeLimits
+  readonly #clock: Clock
+  readonly #stop: AbortSignal
+  #write: AbortController | undefined
+  #timer: Timer | undefined
+
+  constructor(limits: TimeLimits, clock: Clock, stop: AbortSignal) {
+    this.#limits = limits
+    this.#clock = clock
+    this.#stop = stop
+    limits.timeUp?.addEventListener('abort', this.#end)
+    if (stop.aborted) this.#onStop()
+    else stop.addEventListener('abort', this.#onStop)
+  }
+
+  /** After the stop, it ends in time also if the write ignores its signal, as one to a disk that hangs does. */
+  async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
+    this.over.throwIfAborted()
+    const { signal } = (this.#write = new AbortController())
+    const timer = this.#clock.after(this.#limits.writeMsMax ?? WRITE_MS_MAX, () => this.#abortWrite())
+    let onOver: () => void = () => undefined
+    try {
+      return await new Promise<T>((resolve, reject) => {
+        onOver = () => reject(signal.reason)
+        this.over.addEventListener('abort', onOver)
+        write(signal).then(resolve, reject)
+      })
+    } finally {
+      timer.cancel()
+      this.over.removeEventListener('abort', onOver)
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#stop.removeEventListener('abort', this.#onStop)
+    this.#limits.timeUp?.removeEventListener('abort', this.#end)
+    this.#timer?.cancel()
+  }
+
+  readonly #onStop = () => {
+    if (this.#limits.timeUp === undefined) this.#timer = this.#clock.after(LAST_LINES_MS, this.#end)
+  }
+
+  readonly #end = () => {
+    this.#abortWrite()
+    this.#over.abort(lateError())
+  }
+
+  #abortWrite(): void {
+    this.#write?.abort(lateError())
+  }
+}
+
+function lateError(): Error {
+  return new Error('the lines were not taken in time')
+}

@@ -1,0 +1,472 @@
+import { spawn } from 'node:child_process'
+import {
+  closeSync,
+  constants,
+  type FSWatcher,
+  fstatSync,
+  ftruncateSync,
+  openSync,
+  readSync,
+  rmSync,
+  statfsSync,
+  watch,
+  writeSync,
+} from 'node:fs'
+import { type Clock, type Log, messageOf, type Timer } from '../../../base/tools/index.ts'
+import { LineSplitter } from '../line-splitter.ts'
+import { BLOCK_BYTES, skipHole } from './log-holes.ts'
+import { LogTimes } from './log-times.ts'
+
+/** After reading this many bytes, which takes 0.1 ms, the agent can do other work. */
+const READ_BYTES_MAX = 256 * 1024
+/** After reporting this many lines to the agent's log, the agent can do other work. */
+const READ_LINES_MAX = 2_000
+/** At the end of a service, the agent reports this much at once. Then it skips to the last lines. */
+const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
+/** With so many unread bytes, the agent only records times. Else a service could fill the disk faster than lines are reported. */
+const FLOOD = { bytes: 32 * 2 ** 20, readBytesMax: 4 * 2 ** 20 }
+/** The file is watched and also polled, because inotify does not work on all file systems. */
+const POLL_MS = 250
+/** One to two steps of space are reserved after the end of the file. */
+const RESERVE_STEP_BYTES_MAX = 512 * 1024
+/** The file begins again at this length, deleted lines included. The limit of ext4 is 16 TiB. */
+const FILE_BYTES_MAX = 8 * 2 ** 40
+const COMPARED_BYTES = 64
+const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
+/** All logs are read with this one buffer, one after the other. */
+const BUFFER = Buffer.alloc(64 * 1024)
+const TOO_FAST =
+  'a service has written too fast; the agent does not copy all lines, but muster logs has them'
+const CANNOT_READ =
+  'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
+
+/**
+ * Tells from which offset on a sink lacks the lines of a log, and how many bytes of them may stay.
+ * `shippedEnd` is the offset of the sink that is furthest. Undefined: there is no sink.
+ */
+export type KeptLines = (
+  path: string,
+  generation: string,
+) => { readonly shippedEnd: number; readonly from: number; readonly bytesMax: number } | undefined
+
+interface TailDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly keptLines?: KeptLines | undefined
+}
+
+/**
+ * Reports the lines in the log file of a service, and records their times for `muster logs`. If
+ * the file becomes too large, deletes the oldest lines that were reported. Lines that a sink lacks stay longer.
+ *
+ * The next agent continues after the last line with a time. If this agent is killed before it
+ * has saved the time, the next one reports some lines again, but loses no line.
+ *
+ * Lines are deleted by punching a hole, see fallocate(2). The file keeps its length, so all
+ * offsets stay valid. If the file system does not support holes, the file is rewritten when all
+ * lines are read. A line that the service writes just then can be lost.
+ *
+ * Some space after the end of the file is reserved, so that the service can write on a full disk. There,
+ * the oldest lines give their space to new ones (docs/decisions/0019).
+ */
+export class LogTail {
+  readonly #path: string
+  readonly #maxBytes: number
+  readonly #clock: Clock
+  readonly #log: Log
+  readonly #keptLines: KeptLines | undefined
+  readonly #onLine: ((line: string) => void) | undefined
+  readonly #splitter = new LineSplitter()
+  readonly #fd: number
+  readonly #times: LogTimes
+  #readOffset: number
+  /** The offset up to which lines had been reported when the file's disk usage was last checked. */
+  #offsetAtLastCheck = 0
+  #lineCount = 0
+  #canPunch = true
+  /** True while `fallocate` runs. */
+  #isAllocating = false
+  #holeBytes = 0
+  #reservedEnd = 0
+  /** After a failure, the next reservation waits until the file is longer than this. */
+  #reserveAfter = -1
+  #isClosed = false
+  #hasFailed = false
+  /** True while the next poll follows at once. */
+  #hasMore = false
+  #isFinishing = false
+  /** The lines that were written while no agent ran are read. */
+  #hasCaughtUp = false
+  /** True from a flood until all output is read. */
+  #hasSkipped = false
+  /** True while the log is too large because a sink lacks its lines. */
+  #isKept = false
+  /** True from a truncation until the times have begun again. */
+  #isTruncated = false
+  /** The bytes before `#readOffset`. If they change, the file was truncated and has grown again. */
+  #lastBytes = Buffer.alloc(0)
+  /** The last line was complete without a newline. */
+  #endsLine = false
+  #watcher: FSWatcher | undefined
+  #timer: Timer | undefined
+
+  /**
+   * @param maxBytes maximum disk usage
+   * @param onLine undefined: only records times and limits the size, for logs with very many lines
+   */
+  constructor(path: string, maxBytes: number, deps: TailDeps, onLine?: (line: string) => void) {
+    this.#path = path
+    this.#maxBytes = maxBytes
+    this.#clock = deps.clock
+    this.#log = deps.log
+    this.#keptLines = deps.keptLines
+    this.#onLine = onLine
+    this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
+    this.#times = new LogTimes(timesPath(path), 'r+')
+    this.#readOffset = Math.max(0, this.#times.end)
+    // After a power failure, a sink can have lines that the file has lost. New lines must not get their ids.
+    const shippedEnd = this.#keptLines?.(path, this.#times.generation)?.shippedEnd ?? 0
+    if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd // looks like a truncation
+    if (onLine !== undefined) this.#watch()
+    this.#poll()
+  }
+
+  /** Reports the remaining lines, also if the last line has no newline. */
+  finish(): void {
+    if (this.#isClosed) return
+    this.#isFinishing = true
+    const { size } = fstatSync(this.#fd) // a child of the service may go on writing
+    const [linesMax, offsetMax] = [
+      this.#lineCount + FINISH.linesMax,
+      this.#readOffset + FINISH.bytesMax,
+    ]
+    // All at once, because the tail may be closed next.
+    while (this.#readAndFreeSpace() && this.#readOffset < size) {
+      const isFlood =
+        this.#onLine !== undefined && (this.#lineCount > linesMax || this.#readOffset > offsetMax)
+      if (isFlood && this.#readOffset < size - BUFFER.length) this.#skipTo(size - BUFFER.length)
+    }
+    this.#poll()
+  }
+
+  /** Stops reading. */
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    this.#watcher?.close()
+    this.#timer?.cancel()
+    closeSync(this.#fd)
+    this.#times[Symbol.dispose]()
+  }
+
+  #skipTo(offset: number): void {
+    const fields = { path: this.#path, bytes: offset - this.#readOffset }
+    this.#log.warn(fields, TOO_FAST)
+    this.#splitter.flush()
+    this.#readOffset = offset
+    this.#lastBytes = Buffer.alloc(0)
+  }
+
+  #watch(): void {
+    try {
+      this.#watcher = watch(this.#path, { persistent: false }, () => {
+        // Node delivers changes until there are none. A busy service would leave no time for other work.
+        if (!this.#hasMore) this.#poll()
+      })
+      this.#watcher.on('error', failure => this.#logWatchError(failure))
+    } catch (failure) {
+      this.#logWatchError(failure)
+    }
+  }
+
+  #logWatchError(failure: unknown): void {
+    this.#log.warn(
+      { path: this.#path, error: messageOf(failure) },
+      'cannot watch the log file; polling it',
+    )
+  }
+
+  #poll(): void {
+    if (this.#isClosed) return
+    this.#timer?.cancel()
+    this.#hasMore = this.#readAndFreeSpace()
+    if (!this.#isClosed)
+      this.#timer = this.#clock.after(this.#hasMore ? 0 : POLL_MS, () => this.#poll())
+  }
+
+  /**
+   * Logs errors. Then the next poll tries again.
+   * @returns true if there is more to read now
+   */
+  #readAndFreeSpace(): boolean {
+    try {
+      const hasMore = this.#read()
+      if (!hasMore && this.#isFinishing) this.#flush()
+      if (this.#isClosed) return false // `onLine` called `close`
+      try {
+        if (this.#isTruncated || this.#times.count === 0) this.#times.restart()
+        this.#isTruncated = false
+        this.#freeSpace()
+        this.#saveTime()
+      } finally {
+        this.#reserveSpace() // on a full disk, the other two fail
+      }
+      this.#hasFailed = false
+      this.#hasCaughtUp ||= !hasMore
+      return hasMore
+    } catch (failure) {
+      if (!this.#hasFailed) this.#log.warn({ path: this.#path, error: messageOf(failure) }, CANNOT_READ)
+      this.#hasFailed = true
+      return false
+    }
+  }
+
+  #flush(): void {
+    this.#isFinishing = false
+    for (const line of this.#splitter.flush()) this.#onLine?.(line)
+    this.#endsLine = true
+  }
+
+  #read(): boolean {
+    const { size } = fstatSync(this.#fd)
+    if (size < this.#readOffset || this.#haveLastBytesChanged()) {
+      for (const line of this.#splitter.flush()) this.#onLine?.(line)
+      this.#readOffset = 0
+      this.#isTruncated = true
+      this.#lastBytes = Buffer.alloc(0)
+      this.#reservedEnd = this.#holeBytes = 0
+      this.#reserveAfter = -1
+    }
+    const isFlood = () => size - this.#readOffset > FLOOD.bytes
+    const bytesMax = isFlood() ? FLOOD.readBytesMax : Math.min(READ_BYTES_MAX, this.#maxBytes / 8)
+    const limit = this.#readOffset + bytesMax
+    const linesMax = this.#lineCount + READ_LINES_MAX
+    while (this.#readOffset < limit && this.#lineCount < linesMax) {
+      const bytes = readSync(this.#fd, BUFFER, 0, BUFFER.length, this.#readOffset)
+      if (bytes === 0) return (this.#hasSkipped = false)
+      const dataOffset =
+        BUFFER[0] === 0 ? skipHole(this.#fd, this.#readOffset, fstatSync(this.#fd).size) : 0
+      if (dataOffset > this.#readOffset) {
+        this.#readOffset = dataOffset
+        this.#lastBytes = Buffer.alloc(0)
+        continue
+      }
+      this.#readOffset += bytes
+      const chunk = BUFFER.subarray(0, bytes)
+      this.#lastBytes = Buffer.from(chunk.subarray(-COMPARED_BYTES))
+      if (this.#onLine === undefined) this.#splitter.skip(chunk)
+      else if (isFlood()) this.#skipFlood(chunk)
+      else
+        for (const line of this.#splitter.push(chunk)) {
+          this.#onLine(line)
+          this.#lineCount++
+        }
+      if (this.#isClosed) return false // `onLine` called `close`
+    }
+    return true
+  }
+
+  #skipFlood(chunk: Buffer): void {
+    if (!this.#hasSkipped) this.#log.warn({ path: this.#path }, TOO_FAST)
+    this.#hasSkipped = true
+    this.#splitter.skip(chunk)
+  }
+
+  #haveLastBytesChanged(): boolean {
+    const { length } = this.#lastBytes
+    if (length === 0) return false
+    readSync(this.#fd, BUFFER, 0, length, this.#readOffset - length)
+    return this.#lastBytes.some((byte, index) => BUFFER[index] !== byte && BUFFER[index] !== 0) // 0: deleted
+  }
+
+  get #reportedOffset(): number {
+    return this.#readOffset - this.#splitter.pendingBytes
+  }
+
+  /** Records when the last lines were written. That can be long ago, if no agent was running. */
+  #saveTime(): void {
+    const offset = this.#reportedOffset
+    if (offset > this.#times.end) {
+      // The user of a service can set the mtime of its log, but not the ctime. The agent's own start changes the ctime.
+      const { mtimeMs, ctimeMs, uid } = fstatSync(this.#fd)
+      const mayBeForged = this.#hasCaughtUp && uid !== process.geteuid?.()
+      this.#times.append(offset, mayBeForged ? ctimeMs : Math.min(mtimeMs, ctimeMs))
+    }
+    if (this.#endsLine) this.#times.endLine()
+    this.#endsLine = false
+  }
+
+  #freeSpace(): void {
+    const offset = this.#reportedOffset
+    const isNearLastCheck = Math.abs(offset - this.#offsetAtLastCheck) < this.#maxBytes / 4
+    if (this.#isAllocating || (isNearLastCheck && !this.#isKept)) return
+    this.#isKept = false
+    const { blocks, size } = fstatSync(this.#fd)
+    this.#offsetAtLastCheck = offset
+    const bytesOnDisk = blocks * 512 + this.#times.bytes // stat(2) counts 512-byte blocks
+    if (bytesOnDisk <= this.#maxBytes * 0.75) return // the next check is a quarter later
+    if (this.#canPunch && size < FILE_BYTES_MAX) return this.#deleteOlderHalf()
+    if (size !== offset) return // unread lines would be lost
+    this.#isKept = this.#mustWaitWithRewrite(size)
+    if (this.#isKept) return
+    if (size < FILE_BYTES_MAX) this.#rewriteNewest(size)
+    else ftruncateSync(this.#fd, 0)
+  }
+
+  /** A rewrite keeps only the newest lines. While a sink lacks older ones, the file may grow to the limit for those. */
+  #mustWaitWithRewrite(size: number): boolean {
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    if (kept === undefined || size - this.#times.begin > kept.bytesMax) return false
+    return Math.max(kept.from, this.#times.begin) < this.#rewriteBegin(size)
+  }
+
+  #rewriteBegin(size: number): number {
+    return this.#times.offsetFrom(size - Math.min(this.#maxBytes / 2, REWRITTEN_BYTES_MAX))
+  }
+
+  /** Empties the file, and writes its newest lines again at their old place. */
+  #rewriteNewest(size: number): void {
+    const begin = this.#rewriteBegin(size)
+    const newest = Buffer.alloc(size - begin)
+    readSync(this.#fd, newest, 0, newest.length, begin)
+    ftruncateSync(this.#fd, 0)
+    ftruncateSync(this.#fd, size)
+    this.#reservedEnd = 0
+    writeSync(this.#fd, newest, 0, newest.length, begin)
+    this.#times.removeBefore(begin)
+  }
+
+  #deleteOlderHalf(): void {
+    const oldest = Math.max(this.#times.begin, this.#holeBytes)
+    const { end } = this.#times
+    const middle = this.#times.offsetFrom((oldest + end) / 2)
+    const begin = Math.min(middle, this.#keptFrom())
+    // Each deletion copies the times and starts a process, so it must be worth that.
+    this.#isKept = begin < middle
+    if (this.#isKept && begin - oldest < (end - oldest) / 16) return
+    this.#punchHole(begin)
+    this.#times.removeBefore(begin) // fails if the disk is full, so the hole comes first
+  }
+
+  /** Returns the offset of the oldest line that must stay for a sink. Above the limit, an eighth of them goes. */
+  #keptFrom(): number {
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    if (kept === undefined) return Number.POSITIVE_INFINITY
+    const { begin, end } = this.#times
+    if (end - Math.max(kept.from, begin) <= kept.bytesMax) return this.#times.offsetUpTo(kept.from)
+    return this.#times.offsetFrom(end - (kept.bytesMax * 7) / 8)
+  }
+
+  #punchHole(end: number, onFreed?: () => void): void {
+    const bytes = wholeBlocks(end)
+    if (bytes <= this.#holeBytes) return
+    this.#holeBytes = bytes
+    this.#fallocate('--punch-hole', 0, bytes, hasSucceeded => {
+      this.#canPunch = hasSucceeded
+      if (hasSucceeded) onFreed?.()
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // so that the next poll checks again
+    })
+  }
+
+  #reserveSpace(): void {
+    const stepBytes = wholeBlocks(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
+    const end = this.#readOffset
+    // HAProxy, whose access log has no `onLine`, serves also if it cannot write.
+    if (this.#onLine === undefined || stepBytes === 0 || this.#isAllocating) return
+    if (this.#reserveForTimes(stepBytes)) return
+    if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
+    const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
+    const wantedBytes = this.#reservedEnd === 0 ? 2 * stepBytes : stepBytes
+    // Other files may have taken some of the blocks that old lines have just given.
+    const freeBytes = this.#freeBytes()
+    const bytes = freeBytes < stepBytes / 8 ? wantedBytes : Math.min(wantedBytes, freeBytes)
+    this.#fallocate('--keep-size', begin, bytes, hasSucceeded => {
+      this.#reservedEnd = hasSucceeded ? begin + bytes : Math.max(begin, 1)
+      this.#offsetAtLastCheck = Number.NEGATIVE_INFINITY // the reserved blocks count, too
+      if (hasSucceeded) return
+      const isFull = this.#freeBytes() < 2 * wantedBytes
+      if (isFull) this.#makeRoom(stepBytes, this.#reservedEnd - this.#readOffset < stepBytes / 2)
+      // If the disk is not full, the file system probably cannot reserve space.
+      if (!this.#isAllocating) this.#reserveAfter = isFull ? end : end + this.#maxBytes
+    })
+  }
+
+  /**
+   * A line without a time is not shipped. So with a sink, the times need a reserve, too.
+   * @returns true if a reservation has begun
+   */
+  #reserveForTimes(stepBytes: number): boolean {
+    const times = this.#times
+    const bytes = Math.max(BLOCK_BYTES, stepBytes / 8)
+    if (times.reservedBytes - times.bytes > bytes / 2) return false
+    if (this.#keptLines?.(this.#path, times.generation) === undefined) return false
+    const begin = times.bytes
+    times.reservedBytes = begin + bytes // also after a failure, so that the log gets its turn
+    const onEnd = (hasSucceeded: boolean) => {
+      if (!hasSucceeded && this.#freeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
+    }
+    this.#fallocate('--keep-size', begin, bytes, onEnd, timesPath(this.#path))
+    return true
+  }
+
+  /** Deletes the oldest lines on a full disk. @param isUrgent also those that a sink lacks */
+  #makeRoom(bytes: number, isUrgent: boolean): void {
+    if (!this.#canPunch) return
+    const kept = this.#keptLines?.(this.#path, this.#times.generation)
+    const oldest = Math.max(this.#holeBytes, wholeBlocks(this.#times.begin))
+    const end = Math.min(oldest + bytes, this.#reportedOffset)
+    if (kept === undefined) return this.#punchHole(end)
+    const hasShippedLines = kept.from - oldest >= bytes / 4
+    this.#punchHole(isUrgent && !hasShippedLines ? end : Math.min(end, kept.from), () => {
+      try {
+        // Else the times would use up the reserve of the log.
+        this.#times.removeBefore(this.#times.offsetUpTo(this.#holeBytes))
+      } catch {
+        // Another file has taken the space. The next hole tries again.
+      }
+    })
+  }
+
+  /** Returns infinity if the file is gone. */
+  #freeBytes(): number {
+    try {
+      const { bavail, bsize } = statfsSync(this.#path)
+      return wholeBlocks(bavail * bsize)
+    } catch {
+      return Number.POSITIVE_INFINITY
+    }
+  }
+
+  #fallocate(
+    mode: string,
+    offset: number,
+    bytes: number,
+    onEnd: (hasSucceeded: boolean) => void,
+    path = this.#path,
+  ): void {
+    this.#isAllocating = true
+    const args = [mode, '--offset', String(offset), '--length', String(bytes), path]
+    const child = spawn('fallocate', args, { stdio: 'ignore' })
+    child.on('error', () => undefined) // `close` follows
+    child.once('close', status => {
+      this.#isAllocating = false
+      if (this.#isClosed) return
+      onEnd(status === 0)
+      this.#poll()
+    })
+  }
+}
+
+function wholeBlocks(bytes: number): number {
+  return Math.floor(bytes / BLOCK_BYTES) * BLOCK_BYTES
+}
+
+/** Deletes a log and the file next to it. */
+export function deleteLog(path: string): void {
+  for (const each of [path, timesPath(path)]) rmSync(each, { force: true })
+}
+
+/** Returns the path of the file with the times of a log's lines. */
+export function timesPath(path: string): string {
+  return `${path}.times`
+}

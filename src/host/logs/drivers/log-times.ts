@@ -1,0 +1,174 @@
+import {
+  closeSync,
+  constants,
+  fstatSync,
+  ftruncateSync,
+  openSync,
+  readSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
+import { systemRandom } from '../../../base/tools/index.ts'
+
+/** The lines before `offset`, back to the record before, were written at about `atMs`. */
+export interface LogTime {
+  readonly offset: number
+  readonly atMs: number
+}
+
+/** All records have the same length, so that the n-th one is found at once. */
+const RECORD_BYTES = 32
+/** The place of the time in a record. */
+const TIME = { begin: 17, end: 31 }
+/** Lines that are written within this time share a record, unless they are long. */
+const STEP_MS = 10
+const STEP_BYTES = 4096
+
+/**
+ * Says when the lines of a log were written. The log itself has no times, because services
+ * write into it directly. The first record says where the log begins, and has the generation in place of a time.
+ */
+export class LogTimes implements Disposable {
+  /** The length up to which `LogTail` has reserved space. A new file has none. */
+  reservedBytes = 0
+  readonly #path: string
+  #fd: number
+  #count = 0
+  #last: LogTime | undefined
+  #canExtendLast = false
+  #generation = ''
+
+  /** @throws the system's error. With `r`, also if there is no such file */
+  constructor(path: string, mode: 'r' | 'r+') {
+    this.#path = path
+    this.#fd = openSync(path, mode === 'r' ? 'r' : constants.O_RDWR | constants.O_CREAT, 0o600)
+    this.#readLast()
+  }
+
+  get count(): number {
+    return this.#count
+  }
+
+  /** A random name that changes when the offsets begin at 0 again. Empty if there are no records. */
+  get generation(): string {
+    return this.#generation
+  }
+
+  get bytes(): number {
+    return fstatSync(this.#fd).size
+  }
+
+  get begin(): number {
+    return this.get(0).offset
+  }
+
+  /** The end of the last line with a time. Negative if there are no records. */
+  get end(): number {
+    return this.#last?.offset ?? -1
+  }
+
+  get(index: number): LogTime {
+    const [offset, atMs] = this.#read(index).split(' ').map(Number)
+    return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 } // a power failure can damage a record
+  }
+
+  /** Returns the first index whose record is not `isBefore`, by binary search. */
+  find(isBefore: (record: LogTime) => boolean): number {
+    let [low, high] = [0, this.#count]
+    while (low < high) {
+      const middle = (low + high) >> 1
+      if (isBefore(this.get(middle))) low = middle + 1
+      else high = middle
+    }
+    return low
+  }
+
+  /** Returns the first recorded offset that is not below `offset`, or else the end. */
+  offsetFrom(offset: number): number {
+    const index = this.find(record => record.offset < offset)
+    return index === this.#count ? Math.max(0, this.end) : this.get(index).offset
+  }
+
+  /** Returns the last recorded offset that is not above `offset`, or else the beginning. */
+  offsetUpTo(offset: number): number {
+    return this.get(Math.max(0, this.find(record => record.offset <= offset) - 1)).offset
+  }
+
+  /** Deletes all records, and begins a new generation. It needs no new space on the disk. */
+  restart(): void {
+    const first = recordOf({ offset: 0, atMs: 0 })
+    first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
+    ftruncateSync(this.#fd, Math.min(this.bytes, RECORD_BYTES))
+    writeSync(this.#fd, first, 0, RECORD_BYTES, 0)
+    this.#readLast()
+  }
+
+  /** Adds the time of all lines before `offset`. */
+  append(offset: number, atMs: number): void {
+    const last = this.#canExtendLast ? this.#last : undefined
+    const isSameStep =
+      last !== undefined && Math.abs(atMs - last.atMs) < STEP_MS && offset - last.offset < STEP_BYTES
+    const index = isSameStep ? this.#count - 1 : this.#count
+    const record = { offset, atMs: isSameStep ? last.atMs : atMs }
+    writeSync(this.#fd, recordOf(record), 0, RECORD_BYTES, index * RECORD_BYTES)
+    this.#last = record
+    this.#count = index + 1
+    this.#canExtendLast = true
+  }
+
+  /** Makes the next line begin in a new record, also if the last line has no newline. */
+  endLine(): void {
+    this.#canExtendLast = false
+  }
+
+  /** Deletes the records of lines before `offset`. */
+  removeBefore(offset: number): void {
+    const first = this.find(record => record.offset < offset)
+    const kept = Buffer.alloc((this.#count - first) * RECORD_BYTES)
+    readSync(this.#fd, kept, 0, kept.length, first * RECORD_BYTES)
+    kept.write(this.#generation, TIME.begin, 'latin1')
+    this.#replace(kept)
+  }
+
+  [Symbol.dispose](): void {
+    closeSync(this.#fd)
+  }
+
+  #replace(records: Buffer): void {
+    const temporary = `${this.#path}.new`
+    try {
+      writeFileSync(temporary, records, { mode: 0o600 })
+      renameSync(temporary, this.#path)
+    } finally {
+      rmSync(temporary, { force: true })
+    }
+    closeSync(this.#fd)
+    this.#fd = openSync(this.#path, 'r+')
+    this.#readLast()
+  }
+
+  #read(index: number): string {
+    const record = Buffer.alloc(RECORD_BYTES)
+    readSync(this.#fd, record, 0, RECORD_BYTES, index * RECORD_BYTES)
+    return record.toString('latin1')
+  }
+
+  #readLast(): void {
+    this.reservedBytes = 0
+    this.#count = Math.floor(this.bytes / RECORD_BYTES) // a full disk can cut the last record
+    this.#last = this.#count === 0 ? undefined : this.get(this.#count - 1)
+    const generation = this.#read(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')
+    this.#generation = this.#count === 0 ? '' : generation
+    this.#canExtendLast = false
+  }
+}
+
+function recordOf({ offset, atMs }: LogTime): Buffer {
+  const time = Math.max(0, Math.round(atMs))
+  return Buffer.from(
+    `${String(offset).padStart(16, '0')} ${String(time).padStart(14, '0')}\n`,
+    'latin1',
+  )
+}

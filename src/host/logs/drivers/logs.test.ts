@@ -1,0 +1,210 @@
+import {
+  appendFileSync,
+  existsSync,
+  mkdtempSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import fc from 'fast-check'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { until } from '../../../../lab/harness/wait.ts'
+import { silentLog, systemClock } from '../../../base/tools/index.ts'
+import { LogTail } from './log-tail.ts'
+import { deleteOldLogs, type LogPage, type LogQuery, readLogs } from './logs.ts'
+
+let directory: string
+let tails: LogTail[]
+
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'muster-logs-'))
+  tails = []
+})
+
+afterEach(() => {
+  for (const tail of tails) tail.close()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const pathOf = (log: string) => join(directory, `${log}.log`)
+
+/** Follows a log like an agent. `finish` reads all that is there. */
+function tailOf(log: string, maxBytes = 2 ** 24): LogTail {
+  const tail = new LogTail(
+    pathOf(log),
+    maxBytes,
+    { clock: systemClock, log: silentLog },
+    () => undefined,
+  )
+  tails.push(tail)
+  return tail
+}
+
+const read = (query: Partial<LogQuery> = {}): LogPage =>
+  readLogs(directory, { isWanted: () => true, ...query })
+const textsOf = ({ lines }: LogPage) => lines.map(({ text }) => text)
+
+/** Reads page after page, like a client that follows the log. */
+function readAll(first: LogPage): string[] {
+  const texts = textsOf(first)
+  for (let page = first; page.more; texts.push(...textsOf(page))) page = read({ after: page.next })
+  return texts
+}
+
+test('a client that reads page by page gets each line once, no matter how services and agents begin and end', () => {
+  const event = fc.oneof(
+    { weight: 5, arbitrary: fc.string({ unit: 'grapheme', maxLength: 20 }).map(text => `${text}\n`) },
+    fc.constantFrom('half a line', `${'é'.repeat(20_000)}\n`, 'agent', 'service', 'read'),
+  )
+  fc.assert(
+    fc.property(fc.array(event, { maxLength: 30 }), events => {
+      rmSync(directory, { recursive: true })
+      directory = mkdtempSync(join(tmpdir(), 'muster-logs-'))
+      let tail = tailOf('web')
+      let page = read()
+      let written = ''
+      const found: string[] = []
+      const follow = () => {
+        page = read({ after: page.next })
+        found.push(...readAll(page))
+      }
+      for (const each of events) {
+        if (each === 'agent') {
+          tail.close()
+          tail = tailOf('web')
+        } else if (each === 'service') {
+          tail.finish()
+          if (!written.endsWith('\n') && written !== '') written += '\n' // the next line is a new one
+        } else if (each === 'read') follow()
+        else {
+          appendFileSync(pathOf('web'), each)
+          written += each
+        }
+      }
+      tail.finish()
+      follow()
+      expect(found.join('')).toBe(written.replaceAll(/\r?\n/g, ''))
+    }),
+    { numRuns: 60 },
+  )
+})
+
+test('lines of several services come in the order of their times, and the newest ones can be chosen', () => {
+  const [web, api, second] = ['web', 'api', 'web.b'].map(log => tailOf(log))
+  const times = [
+    ['web', 'w1', web],
+    ['api', 'a1', api],
+    ['web.b', 'w2', second],
+    ['api', 'a2', api],
+  ] as const
+  for (const [index, [log, line, tail]] of times.entries()) {
+    appendFileSync(pathOf(log), `${line}\n`)
+    utimesSync(pathOf(log), 1_000, 1_000 + index) // the agent takes the file's time
+    tail?.finish()
+  }
+  expect(textsOf(read())).toEqual(['w1', 'a1', 'w2', 'a2'])
+  expect(textsOf(read({ last: 3 }))).toEqual(['a1', 'w2', 'a2'])
+  expect(textsOf(read({ last: 0 }))).toEqual([])
+  expect(textsOf(read({ sinceMs: 1_002_000 }))).toEqual(['w2', 'a2'])
+  expect(textsOf(read({ sinceMs: 1_002_000, last: 1 }))).toEqual(['a2'])
+  const webPage = read({ isWanted: service => service === 'web' })
+  expect(webPage.lines.map(({ service, text }) => [service, text])).toEqual([
+    ['web', 'w1'],
+    ['web', 'w2'],
+  ])
+})
+
+/** Writes much more than the log may have, while a client follows it. @returns the lines that are left */
+async function overfill(): Promise<string[]> {
+  const maxBytes = 2 ** 18
+  const tail = tailOf('web', maxBytes)
+  let page = read()
+  const followed: string[] = []
+  for (let number = 0; number < 10_000; number++) {
+    appendFileSync(pathOf('web'), `line ${number} ${'x'.repeat(90)}\n`)
+    if (number % 100 !== 99) continue
+    tail.finish()
+    page = read({ after: page.next })
+    followed.push(...readAll(page))
+    await new Promise(resolve => setImmediate(resolve)) // lets the tail hear that space was freed
+  }
+  expect(followed.map(text => text.split(' ')[1])).toEqual(followed.map((_, index) => String(index)))
+  expect(followed).toHaveLength(10_000)
+  const isSmall = () => statSync(pathOf('web')).blocks * 512 <= maxBytes
+  while (!isSmall()) await new Promise(resolve => setImmediate(resolve))
+  const left = readAll(read())
+  expect(left).toEqual(followed.slice(-left.length))
+  return left
+}
+
+test('a service that makes its log 1 TiB long does not freeze the agent', () => {
+  const tail = tailOf('web')
+  appendFileSync(pathOf('web'), 'before\n')
+  tail.finish()
+  truncateSync(pathOf('web'), 2 ** 40)
+  appendFileSync(pathOf('web'), 'after\n')
+  tail.finish()
+  expect(readAll(read())).toEqual(['before', 'after'])
+})
+
+test('a log keeps its newest lines when it has reached its maximum size, and a client misses none', async () => {
+  expect((await overfill()).length).toBeGreaterThan(500)
+})
+
+test('a log also keeps its newest lines if the file system cannot free parts of a file', async () => {
+  const path = process.env['PATH']
+  onTestFinished(() => {
+    process.env['PATH'] = path
+  })
+  process.env['PATH'] = '/nowhere' // `fallocate` fails
+  expect((await overfill()).length).toBeGreaterThan(500)
+})
+
+test('new lines are shown after somebody has emptied the file of a log', () => {
+  const tail = tailOf('web')
+  appendFileSync(pathOf('web'), 'one\ntwo\n')
+  tail.finish()
+  const { next } = read()
+  truncateSync(pathOf('web'))
+  tail.finish()
+  appendFileSync(pathOf('web'), '3\n')
+  tail.finish()
+  expect(textsOf(read({ after: next }))).toEqual(['3'])
+  expect(textsOf(read())).toEqual(['3'])
+})
+
+test('the logs of former services are deleted a week after their last line', () => {
+  for (const log of ['web', 'old', 'new']) tailOf(log).finish()
+  const nowMs = Date.now()
+  const weekAgo = nowMs / 1_000 - 8 * 24 * 3_600
+  for (const log of ['web', 'old']) utimesSync(pathOf(log), weekAgo, weekAgo)
+  deleteOldLogs(directory, service => service === 'web', nowMs)
+  expect(['web', 'old', 'new'].filter(log => existsSync(pathOf(log)))).toEqual(['web', 'new'])
+})
+
+test('the end of a service that has written millions of lines does not block the agent, and its last line is reported', () => {
+  const reported: string[] = []
+  const tail = new LogTail(pathOf('web'), 2 ** 24, { clock: systemClock, log: silentLog }, line =>
+    reported.push(line),
+  )
+  tails.push(tail)
+  appendFileSync(pathOf('web'), `${'\n'.repeat(5_000_000)}last`)
+  tail.finish()
+  expect(reported.at(-1)).toBe('last')
+  expect(reported.length).toBeLessThan(300_000)
+})
+
+test('a service that writes faster than the agent can copy its lines does not fill the disk', {
+  tags: 'long',
+}, async () => {
+  appendFileSync(pathOf('web'), `${'x'.repeat(99)}\n`.repeat(500_000))
+  let copiedCount = 0
+  const deps = { clock: systemClock, log: silentLog }
+  tails.push(new LogTail(pathOf('web'), 2 ** 24, deps, () => void copiedCount++))
+  await until(() => read({ last: 0 }).next.get('web') === 50_000_000)
+  expect(copiedCount).toBeLessThan(340_000)
+  await until(() => statSync(pathOf('web')).blocks * 512 <= 2 ** 24)
+})

@@ -1,0 +1,179 @@
+import { existsSync, readdirSync, statSync, truncateSync, utimesSync } from 'node:fs'
+import { join } from 'node:path'
+import { hasCode } from '../../../base/tools/index.ts'
+import { type StoredLine, LogReader } from './log-reader.ts'
+import { deleteLog, type KeptLines, timesPath } from './log-tail.ts'
+import { LogTimes } from './log-times.ts'
+
+/** The log with HAProxy's standard output. No service can have this name. */
+export const ACCESS_LOG = 'access'
+
+/** Chooses logs, and the line at which a page begins. */
+export interface LogQuery {
+  readonly isWanted: (service: string) => boolean
+  /** Chooses lines by their text. Default: all. */
+  readonly isShown?: ((text: string) => boolean) | undefined
+  /** Continues after a page. Logs that it does not know are read from their beginning. */
+  readonly after?: LogPositions | undefined
+  /** Chooses the lines since this time, unless `after` is given. */
+  readonly sinceMs?: number | undefined
+  /** Chooses so many of the newest lines, unless `after` is given. */
+  readonly last?: number | undefined
+}
+
+/** For each log, the position after the last line that was read. */
+export type LogPositions = ReadonlyMap<string, number>
+
+/** A page has at most about 256 KiB of lines. */
+export interface LogPage {
+  /** The lines, in the order of their times. */
+  readonly lines: readonly ServiceLine[]
+  readonly next: LogPositions
+  /** True if there are more lines now. */
+  readonly more: boolean
+}
+
+interface ServiceLine extends StoredLine {
+  readonly service: string
+  /** The name of the log, for example `web.b` for the log of a second instance. */
+  readonly log: string
+}
+
+const PAGE_BYTES_MAX = 256 * 1024
+const SUFFIX = '.log'
+
+/** Returns the service or replica that a key or log belongs to: `web` for `web.b` and `web.release`, `web.2` for `web.2.b`. */
+export function serviceOf(key: string): string {
+  return key.replace(/\.[a-z]+$/, '')
+}
+
+/** Returns the names of the logs in a directory, such as `web` and `web.2`. */
+export function logNames(directory: string): string[] {
+  const files = readdirSync(directory).filter(name => name.endsWith(SUFFIX))
+  return files.map(name => name.slice(0, -SUFFIX.length)).sort()
+}
+
+/** Reads lines of several services, also of those that do not run. */
+export function readLogs(directory: string, query: LogQuery): LogPage {
+  using logs = new OpenLogs(directory, query)
+  const positions = logs.positionsFor(query)
+  const lines: ServiceLine[] = []
+  let bytes = 0
+  for (const line of logs.linesAfter(positions)) {
+    if (bytes > PAGE_BYTES_MAX) return { lines, next: positions, more: true }
+    lines.push(line)
+    positions.set(line.log, line.end)
+    bytes += line.end - line.begin
+  }
+  return { lines, next: positions, more: false }
+}
+
+/** Logs of services that are gone are kept for a week after their last line. */
+const KEEP_MS = 7 * 24 * 3_600_000
+/** A deployment can give each version of a service a name of its own. */
+const GONE_LOGS_MAX = 20
+
+/**
+ * Deletes the logs of services that are gone: after a week, or if there are too many. Logs with lines that a sink
+ * lacks stay. Together they have the limit of one log; above it, the older ones are emptied.
+ */
+export function deleteOldLogs(
+  directory: string,
+  isInUse: (service: string) => boolean,
+  nowMs: number,
+  keptLines?: KeptLines,
+): void {
+  const gone = logNames(directory).filter(log => !isInUse(serviceOf(log)))
+  const aged = gone.map(log => {
+    const path = join(directory, `${log}${SUFFIX}`)
+    return { path, ageMs: nowMs - statSync(path).mtimeMs }
+  })
+  let keptBytes = 0
+  for (const [index, { path, ageMs }] of aged.sort((a, b) => a.ageMs - b.ageMs).entries()) {
+    if (ageMs <= KEEP_MS && index < GONE_LOGS_MAX) continue
+    const unshipped = unshippedOf(path, keptLines)
+    if (unshipped === undefined) deleteLog(path)
+    else if ((keptBytes += unshipped.bytes) > unshipped.bytesMax) deleteLines(path)
+  }
+}
+
+/** Returns undefined if no sink lacks a line. */
+function unshippedOf(path: string, keptLines: KeptLines | undefined) {
+  if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
+  using reader = new LogReader(path)
+  const kept = keptLines(path, reader.generation)
+  if (kept === undefined || kept.from >= reader.end) return undefined
+  return { bytes: reader.end - Math.max(kept.from, reader.begin), bytesMax: kept.bytesMax }
+}
+
+/** Frees the space of a log, but keeps its length. So a sink learns the size of the gap. */
+function deleteLines(path: string): void {
+  const { size, atime, mtime } = statSync(path)
+  truncateSync(path, 0)
+  truncateSync(path, size)
+  utimesSync(path, atime, mtime)
+  using times = new LogTimes(timesPath(path), 'r+')
+  times.removeBefore(times.end)
+}
+
+/** A reader that was too slow gets a line in place of those that it has missed. */
+function* linesWithGap(reader: LogReader, position: number): Generator<StoredLine> {
+  const { begin } = reader
+  if (position < begin) {
+    const text = `(muster: ${begin - position} bytes of this log were deleted before they were read)`
+    yield { atMs: reader.timeAt(begin), text, begin, end: begin }
+  }
+  yield* reader.after(position)
+}
+
+class OpenLogs implements Disposable {
+  readonly #readers = new Map<string, LogReader>()
+
+  constructor(directory: string, { isWanted, isShown = () => true }: LogQuery) {
+    for (const log of logNames(directory).filter(name => isWanted(serviceOf(name)))) {
+      try {
+        this.#readers.set(log, new LogReader(join(directory, `${log}${SUFFIX}`), isShown))
+      } catch (failure) {
+        if (!hasCode(failure, 'ENOENT')) throw failure // it was just deleted, or has no times yet
+      }
+    }
+  }
+
+  positionsFor({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
+    if (after !== undefined) return this.#map((reader, log) => after.get(log) ?? reader.begin)
+    if (last === undefined) return this.#map(reader => reader.since(sinceMs))
+    const newest = [...this.#readers].flatMap(([log, reader]) =>
+      reader.last(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
+    )
+    const chosen = newest.sort((a, b) => a.atMs - b.atMs).slice(-last)
+    const positions = this.#map(reader => reader.end)
+    for (const { log, atMs, begin } of chosen.reverse()) if (atMs >= sinceMs) positions.set(log, begin)
+    return positions
+  }
+
+  /** Merges the lines of all logs by time. */
+  *linesAfter(positions: LogPositions): Generator<ServiceLine> {
+    const sources = [...this.#readers].map(([log, reader]) => {
+      const lines = linesWithGap(reader, positions.get(log) ?? 0)
+      return { log, lines, next: lines.next() }
+    })
+    for (;;) {
+      let oldest: (typeof sources)[number] | undefined
+      for (const source of sources) {
+        if (source.next.done === true) continue
+        if (oldest === undefined || source.next.value.atMs < oldest.next.value?.atMs) oldest = source
+      }
+      if (oldest === undefined || oldest.next.done === true) return
+      yield { service: serviceOf(oldest.log), log: oldest.log, ...oldest.next.value }
+      oldest.next = oldest.lines.next()
+    }
+  }
+
+  [Symbol.dispose](): void {
+    for (const reader of this.#readers.values()) reader[Symbol.dispose]()
+  }
+
+  #map(positionOf: (reader: LogReader, log: string) => number): Map<string, number> {
+    return new Map([...this.#readers].map(([log, reader]) => [log, positionOf(reader, log)]))
+  }
+}

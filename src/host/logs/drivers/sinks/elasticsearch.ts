@@ -1,0 +1,202 @@
+/** Sends records to Elasticsearch or OpenSearch. Each has its id as `_id`, so a record that comes again is stored once. */
+import * as z from 'zod'
+import { type Clock, type Deps, type Log, quoteLine } from '../../../../base/tools/index.ts'
+import { StatusError } from '../../../../base/outbound/index.ts'
+import { toEcs } from '../../ecs.ts'
+import { indexAt, indexTemplate, matchesIndex } from '../../index-template.ts'
+import type { LogRecord } from '../../record.ts'
+import type { ShipSettings } from '../../schema.ts'
+import type { LogSink, Rejected } from '../../sink.ts'
+import { HttpTarget, hasStatus } from './http-target.ts'
+
+type Settings = NonNullable<ShipSettings['elasticsearch']>
+
+const DAY_MS = 86_400_000
+const ANSWER_FIELDS = 'items.*.status,items.*.error.type,items.*.error.reason'
+const MAPPING_ERRORS = [
+  'mapper_parsing_exception',
+  'document_parsing_exception',
+  'strict_dynamic_mapping_exception',
+]
+/** An `illegal_argument_exception` is about the record only with these words. Else it is about the index. */
+const MAPPING_WORDS = /immense term|Limit of total fields|^mapper \[/
+
+const Item = z.object({
+  status: z.number(),
+  error: z.object({ type: z.string().optional(), reason: z.string().nullish() }).optional(),
+})
+type Item = z.infer<typeof Item>
+const Items = z.array(z.object({ create: Item }))
+const OldTemplates = z.record(z.string(), z.object({ index_patterns: z.array(z.string()) }))
+
+interface Misfit {
+  readonly record: LogRecord
+  readonly reason: string
+}
+
+export function elasticsearchSink(settings: Settings, deps: Deps): LogSink<LogRecord> {
+  return new ElasticsearchSink(settings, deps)
+}
+
+class ElasticsearchSink implements LogSink<LogRecord> {
+  readonly name: string
+  readonly #index: string
+  readonly #target: HttpTarget
+  readonly #clock: Clock
+  readonly #log: Log
+  /** The newest index for which the template was checked. A server that has failed may come back empty. */
+  #checkedIndex = ''
+  readonly #warnings = new Set<string>()
+
+  constructor(settings: Settings, { clock, log }: Deps) {
+    this.name = settings.url
+    this.#index = settings.index
+    this.#target = new HttpTarget(settings, clock)
+    this.#clock = clock
+    this.#log = log
+  }
+
+  async write(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
+    try {
+      const index = indexAt(this.#index, records.at(-1)?.atMs ?? 0)
+      if (index !== this.#checkedIndex) await this.#offerTemplate(index, signal)
+      this.#checkedIndex = index
+      return await this.#target.writePage(records, batch => this.#send(batch, signal))
+    } catch (failure) {
+      this.#checkedIndex = ''
+      throw failure
+    }
+  }
+
+  /** A record whose fields do not fit the index goes again with only its time and text. */
+  async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
+    const misfits = await this.#create(records, toEcs, signal)
+    if (misfits[0] === undefined) return undefined
+    this.#warnOnce(
+      'the fields of a line do not fit the index; such lines are sent with only time and text. Change the mapping, or log.ship.elasticsearch.index',
+      misfits[0].reason,
+    )
+    const again = misfits.map(({ record }) => record)
+    const refused = await this.#create(again, timeAndText, signal)
+    return refused[0] && { count: refused.length, reason: refused[0].reason }
+  }
+
+  /**
+   * Lifecycle rules close old indexes for good. Records for such an index go into today's, or they would hold up all others.
+   * @param indexAtMs chooses the index. Default: the time of each record
+   * @returns the records that do not fit the mapping
+   * @throws if an item is refused for another reason, such as a full disk. The status is 200 then
+   */
+  async #create(
+    records: readonly LogRecord[],
+    toDocument: (record: LogRecord) => object,
+    signal: AbortSignal,
+    indexAtMs?: number,
+  ): Promise<Misfit[]> {
+    const request = { path: '/_bulk', query: { filter_path: ANSWER_FIELDS }, signal }
+    const body = bulkBody(this.#index, records, toDocument, indexAtMs)
+    const Answer = z.object({ items: Items.length(records.length) })
+    const { value } = await this.#target.post(request, 'application/x-ndjson', body, Answer)
+    const nowMs = indexAtMs ?? this.#clock.wallMs()
+    const misfits: Misfit[] = []
+    const late: LogRecord[] = []
+    for (const [position, { create: item }] of value.items.entries()) {
+      if (isStored(item)) continue
+      const record = records[position] as LogRecord
+      const index = indexAt(this.#index, indexAtMs ?? record.atMs)
+      const words = quoteLine([item.error?.type, item.error?.reason].filter(Boolean).join(': '))
+      const reason = `index ${index} answers ${item.status}: ${words ?? 'no reason'}`
+      if (isMisfit(item)) misfits.push({ record, reason })
+      else if (isClosed(item) && index !== indexAt(this.#index, nowMs)) late.push(record)
+      else throw new Error(reason)
+    }
+    if (late.length === 0) return misfits
+    return [...misfits, ...(await this.#create(late, toDocument, signal, nowMs))]
+  }
+
+  /** Lines also go without a template. @throws only if the server is away or busy, or refuses the login */
+  async #offerTemplate(index: string, signal: AbortSignal): Promise<void> {
+    const { name, body } = indexTemplate(this.#index)
+    const path = `/_index_template/${name}`
+    try {
+      if ((await this.#has(path, signal)) || (await this.#hasOldTemplate(index, signal))) return
+      await this.#target.ask(
+        { method: 'PUT', path, query: { create: 'true' }, body, signal },
+        z.unknown(),
+      )
+    } catch (failure) {
+      if (!(failure instanceof StatusError) || [401, 429, 502, 503, 504].includes(failure.status))
+        throw failure
+      // Another host was faster, or a template of the operator has the same priority.
+      if (failure.status === 400 && failure.find(/already exists|same priority/)) return
+      this.#warnOnce(
+        'the index template cannot be checked or installed; lines are sent all the same. If it is missing, install it as docs/logs.md says',
+        failure.message,
+      )
+    }
+  }
+
+  async #has(path: string, signal: AbortSignal): Promise<boolean> {
+    try {
+      await this.#target.ask({ path, signal }, z.unknown())
+      return true
+    } catch (failure) {
+      if (hasStatus(failure, 404)) return false
+      throw failure
+    }
+  }
+
+  /** The server ignores all templates of the older kind for an index that has one of the newer kind. */
+  async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
+    const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
+    const answer = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
+      if (!hasStatus(failure, 404, 410)) throw failure // servers without the older kind
+    })
+    const templates = Object.values(OldTemplates.safeParse(answer?.value).data ?? {})
+    return templates.some(({ index_patterns }) =>
+      index_patterns.some(text => matchesIndex(text, index)),
+    )
+  }
+
+  /** The agent's log is shipped, too. A warning for each page would cause the next page. */
+  #warnOnce(sentence: string, problem: string): void {
+    if (!this.#warnings.has(sentence)) this.#log.warn({ sink: this.name, problem }, sentence)
+    this.#warnings.add(sentence)
+  }
+}
+
+function bulkBody(
+  index: string,
+  records: readonly LogRecord[],
+  toDocument: (record: LogRecord) => object,
+  indexAtMs: number | undefined,
+) {
+  let [body, lastDay, _index] = ['', NaN, '']
+  for (const record of records) {
+    const atMs = indexAtMs ?? record.atMs
+    const day = Math.floor(atMs / DAY_MS)
+    if (day !== lastDay) [lastDay, _index] = [day, indexAt(index, atMs)]
+    body += `${JSON.stringify({ create: { _index, _id: record.id } })}\n${JSON.stringify(toDocument(record))}\n`
+  }
+  return body
+}
+
+function timeAndText({ atMs, text }: LogRecord): object {
+  return { '@timestamp': new Date(atMs).toISOString(), message: text }
+}
+
+/** With 409, the index has the record from an earlier request. */
+function isStored({ status }: Item): boolean {
+  return status === 200 || status === 201 || status === 409
+}
+
+/** The block of a full disk has the status 429, and ends by itself. */
+function isClosed({ status, error }: Item): boolean {
+  return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')
+}
+
+function isMisfit({ status, error }: Item): boolean {
+  if (status !== 400) return false
+  if (error?.type === 'illegal_argument_exception') return MAPPING_WORDS.test(error.reason ?? '')
+  return MAPPING_ERRORS.includes(error?.type ?? '')
+}

@@ -1,0 +1,124 @@
+/** Appends records to a file. It opens the file for each page, so that logrotate can move it at any time. */
+import { appendFile, constants, type FileHandle, open, rename } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { hasCode, makeDirectory } from '../../../../base/tools/index.ts'
+import { toEcs } from '../../ecs.ts'
+import type { LogRecord } from '../../record.ts'
+import type { ShipSettings } from '../../schema.ts'
+import type { LogSink } from '../../sink.ts'
+
+type Settings = NonNullable<ShipSettings['file']>
+
+/** The group may read, as it may read other logs. */
+const FILE_MODE = 0o640
+const DIRECTORY_MODE = 0o750
+const { O_APPEND, O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
+/** Without O_NONBLOCK, opening a device could block for ever. */
+const OPEN_FLAGS = O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW | O_NONBLOCK
+/** The longest record takes fewer bytes as JSON. */
+const LINE_BYTES_MAX = 2 ** 20
+/** So many bytes tell a line of Muster from other text: `{"@timestamp":"`, or the date. */
+const LINE_START_BYTES = 15
+/** A container can write its access log there. They are links, but only root can change them. */
+const STREAMS = ['/dev/stdout', '/dev/stderr']
+const NEWLINE = 0x0a
+
+/** Writes one line of JSON for each record, for Filebeat, Logstash or Vector. */
+export function jsonFileSink(settings: Settings): LogSink<LogRecord> {
+  const lineOf = (record: LogRecord) => `${JSON.stringify(toEcs(record))}\n`
+  return { name: settings.path, write: records => append(records.map(lineOf).join(''), settings) }
+}
+
+/** Writes each text after its time. The file has no limit, as the access logs of other web servers have none. */
+export function textFileSink(path: string): LogSink<LogRecord> {
+  const lineOf = ({ atMs, text }: LogRecord) => `${new Date(atMs).toISOString()} ${text}\n`
+  const write = (text: string) =>
+    STREAMS.includes(path)
+      ? appendFile(path, text)
+      : append(text, { path, max_bytes: Number.POSITIVE_INFINITY })
+  return { name: path, write: records => write(records.map(lineOf).join('')) }
+}
+
+async function append(text: string, settings: Settings): Promise<void> {
+  const lines = Buffer.from(text)
+  if (await appendIfItFits(lines, settings)) return
+  // A shipper follows a rename. The name is not `.1`, because logrotate uses that one.
+  await rename(settings.path, `${settings.path}.old`)
+  await appendIfItFits(lines, { ...settings, max_bytes: Number.POSITIVE_INFINITY })
+}
+
+/** An empty file takes any page. @throws the system's error. Then the file has none of the lines */
+async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Promise<boolean> {
+  const file = await openLog(path)
+  try {
+    const stats = await file.stat()
+    if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
+    if (stats.nlink > 1) throw new Error(`${path} has a second name (a hard link); remove one of them`)
+    // In a shared directory, another user can make the file first, and then read all logs.
+    if (stats.uid !== process.geteuid?.() && stats.uid !== 0)
+      throw new Error(`${path} belongs to another user; remove it, or give it to the agent's user`)
+    const size = await endWithWholeLine(file, stats.size, lines)
+    if (size > 0 && size + lines.length > max_bytes) return false
+    await appendAll(file, lines, size)
+    return true
+  } finally {
+    await file.close()
+  }
+}
+
+async function openLog(path: string): Promise<FileHandle> {
+  try {
+    return await open(path, OPEN_FLAGS, FILE_MODE)
+  } catch (failure) {
+    // Another user could point a link at any file, and root would write into it.
+    if (hasCode(failure, 'ELOOP'))
+      throw new Error(`${path} is a symbolic link; name the file itself`, { cause: failure })
+    if (!hasCode(failure, 'ENOENT')) throw failure
+    await makeDirectory(dirname(path), DIRECTORY_MODE)
+    return open(path, OPEN_FLAGS, FILE_MODE)
+  }
+}
+
+/**
+ * Removes the half line of an agent that was killed while it wrote. That record comes again. Text that
+ * is not Muster's stays, and gets the end of its line.
+ * @returns the new size
+ */
+async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
+  if (size === 0 || (await readEnd(file, size, 1))[0] === NEWLINE) return size
+  const end = await readEnd(file, size, LINE_BYTES_MAX)
+  const half = end.subarray(end.lastIndexOf(NEWLINE) + 1)
+  if (!startOf(lines).startsWith(startOf(half))) {
+    await file.appendFile('\n')
+    return size + 1
+  }
+  await shorten(file, size - half.length)
+  return size - half.length
+}
+
+/** Returns the form of a line's start. All digits count as the same. */
+function startOf(line: Buffer): string {
+  return line.toString('latin1', 0, LINE_START_BYTES).replace(/\d/g, '0')
+}
+
+async function readEnd(file: FileHandle, size: number, bytesMax: number): Promise<Buffer> {
+  const length = Math.min(size, bytesMax)
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, size - length)
+  return buffer.subarray(0, bytesRead)
+}
+
+/** Syncs, because the position is saved next. A full disk takes a part of the lines; that part is removed. */
+async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
+  try {
+    await file.appendFile(lines)
+    await file.datasync()
+  } catch (failure) {
+    await shorten(file, sizeBefore).catch(() => undefined) // the next write removes the half line
+    throw failure
+  }
+}
+
+/** Never makes the file longer: logrotate's `copytruncate` may have emptied it meanwhile. */
+async function shorten(file: FileHandle, size: number): Promise<void> {
+  if ((await file.stat()).size > size) await file.truncate(size)
+}

@@ -1,0 +1,156 @@
+/** The part that the sinks `elasticsearch` and `otlp` share: login, gzip, the size of requests, and `Retry-After`. */
+import { promisify } from 'node:util'
+import { gzip } from 'node:zlib'
+import type * as z from 'zod'
+import type { Clock } from '../../../../base/tools/index.ts'
+import {
+  type Connection,
+  HttpClient,
+  type HttpRequest,
+  readLogin,
+  readTls,
+  readToken,
+  StatusError,
+  toEndpoint,
+} from '../../../../base/outbound/index.ts'
+import type { LogRecord } from '../../record.ts'
+import type { ShipSettings } from '../../schema.ts'
+import type { Rejected } from '../../sink.ts'
+
+/** A page of very short lines has 100,000 records. With their fields, they would be a request of 30 MB. */
+const BATCH_RECORDS_MAX = 2_000
+/** If a target refuses a single record of this length as too large, then its limit is at fault, and the record is kept. */
+const SHORT_TEXT_LENGTH = 1_024
+const RETRY_AFTER_MS_MAX = 300_000
+/** The loop that calls a sink has a shorter deadline. */
+const ANSWER_MS_MAX = 60_000
+/** An answer may have 2 KiB for each record of a batch. */
+const ANSWER_BYTES_MAX = 4 * 2 ** 20
+/** Packages run their log servers as these users. */
+const SERVER_USERS = ['elasticsearch', 'opensearch', 'otelcol', 'otelcol-contrib', 'loki', 'alloy']
+
+type Settings = Partial<
+  NonNullable<ShipSettings['elasticsearch']> & NonNullable<ShipSettings['otlp']>
+> & {
+  readonly url: string
+}
+
+/** Sends records in one request. @returns those that the target will never take. @throws as `LogSink.write` */
+type SendBatch = (records: readonly LogRecord[]) => Promise<Rejected | undefined>
+
+const compress = promisify(gzip)
+
+export class HttpTarget {
+  readonly #clock: Clock
+  readonly #client: HttpClient
+  /** The ids that the target has confirmed in a page that has failed later. */
+  #confirmed = new Set<string>()
+  #rejected: Rejected | undefined
+  #pause: { readonly untilMs: number; readonly failure: StatusError } | undefined
+
+  constructor(settings: Settings, clock: Clock) {
+    this.#clock = clock
+    this.#client = new HttpClient(clock, () => connectionTo(settings))
+  }
+
+  /**
+   * Sends a page in batches, in order. If the page comes again after a failure, confirmed batches are left out.
+   * Otherwise a target that takes one request in each second would get the first batch for ever.
+   */
+  async writePage(page: readonly LogRecord[], send: SendBatch): Promise<Rejected | undefined> {
+    const confirmed = this.#confirmed
+    const records = page.filter(({ id }) => !confirmed.has(id))
+    this.#confirmed = new Set(page.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
+    for (let begin = 0; begin < records.length; begin += BATCH_RECORDS_MAX)
+      await this.#writeBatch(records.slice(begin, begin + BATCH_RECORDS_MAX), send)
+    const rejected = this.#rejected
+    this.#rejected = undefined
+    this.#confirmed.clear()
+    return rejected
+  }
+
+  /** Sends a text with gzip. */
+  async post<T>(request: HttpRequest, type: string, text: string, schema: z.ZodType<T>) {
+    const body = await compress(text, { level: 1 })
+    const headers = { 'content-type': type, 'content-encoding': 'gzip' }
+    return await this.ask({ ...request, method: 'POST', body, headers }, schema)
+  }
+
+  /** While the target has asked for a pause, this sends nothing, and throws that answer again. */
+  async ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
+    if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
+      throw this.#pause.failure
+    try {
+      return await this.#client.ask(
+        { timeoutMs: ANSWER_MS_MAX, answerBytesMax: ANSWER_BYTES_MAX, hidesSecrets: true, ...request },
+        schema,
+      )
+    } catch (failure) {
+      if (failure instanceof StatusError && [429, 503].includes(failure.status))
+        this.#pause = { untilMs: this.#clock.nowMs() + this.#retryAfterMs(failure), failure }
+      throw failure
+    }
+  }
+
+  /** After the status 413, each half goes by itself. */
+  async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
+    try {
+      this.#confirm(records, await send(records))
+    } catch (failure) {
+      if (!hasStatus(failure, 413)) throw failure
+      if (records.length > 1) {
+        const half = Math.ceil(records.length / 2)
+        await this.#writeBatch(records.slice(0, half), send)
+        await this.#writeBatch(records.slice(half), send)
+      } else if (records.some(({ text }) => text.length <= SHORT_TEXT_LENGTH)) throw failure
+      else this.#confirm(records, { count: 1, reason: failure.message })
+    }
+  }
+
+  #confirm(records: readonly LogRecord[], rejected: Rejected | undefined): void {
+    for (const { id } of records) this.#confirmed.add(id)
+    if (rejected === undefined) return
+    this.#rejected = { count: rejected.count + (this.#rejected?.count ?? 0), reason: rejected.reason }
+  }
+
+  /** The header has seconds or a date. A date is compared with the target's own clock. */
+  #retryAfterMs({ headers }: StatusError): number {
+    const { 'retry-after': after = '', date = '' } = headers
+    const ms = /^\d+$/.test(after)
+      ? Number(after) * 1_000
+      : Date.parse(after) - (Date.parse(date) || this.#clock.wallMs())
+    return Math.min(ms || 0, RETRY_AFTER_MS_MAX)
+  }
+}
+
+export function hasStatus(failure: unknown, ...statuses: number[]): failure is StatusError {
+  return failure instanceof StatusError && statuses.includes(failure.status)
+}
+
+async function connectionTo(settings: Settings): Promise<Connection> {
+  const own = Object.entries(settings.headers ?? {}).map(([name, value]) => [name.toLowerCase(), value])
+  const file = settings.password_file ?? settings.api_key_file ?? settings.token_file
+  return {
+    secret: file === undefined ? undefined : { users: SERVER_USERS, file },
+    endpoints: [toEndpoint(settings.url, 80, false)],
+    tls: await readTls(settings),
+    headers: { ...Object.fromEntries(own), ...(await loginHeader(settings)) },
+  }
+}
+
+async function loginHeader(settings: Settings): Promise<Record<string, string>> {
+  const login = await readLogin(settings)
+  if (login !== undefined)
+    return { authorization: `Basic ${base64(`${login.user}:${login.password}`)}` }
+  const key = await readToken(settings.api_key_file)
+  // Kibana shows a key as `id:key`, or encoded.
+  if (key !== undefined) return { authorization: `ApiKey ${key.includes(':') ? base64(key) : key}` }
+  const token = await readToken(settings.token_file)
+  if (token === undefined) return {}
+  const header = settings.token_header?.toLowerCase()
+  return header === undefined ? { authorization: `Bearer ${token}` } : { [header]: token }
+}
+
+function base64(text: string): string {
+  return Buffer.from(text).toString('base64')
+}

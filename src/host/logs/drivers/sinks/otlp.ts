@@ -1,0 +1,74 @@
+/** Sends records to a receiver of OpenTelemetry, by OTLP over HTTP with JSON. A record can arrive twice. */
+import * as z from 'zod'
+import { type Deps, quoteLine } from '../../../../base/tools/index.ts'
+import { toOtlp } from '../../otlp.ts'
+import type { LogRecord } from '../../record.ts'
+import type { ShipSettings } from '../../schema.ts'
+import type { LogSink, Rejected } from '../../sink.ts'
+import { HttpTarget, hasStatus } from './http-target.ts'
+
+const PATH = '/v1/logs'
+
+const count = z.union([z.int().min(0), z.string().regex(/^\d+$/).transform(Number)]).nullish()
+/** Some receivers write the names as protobuf has them. */
+const PartialSuccess = z
+  .object({
+    rejectedLogRecords: count,
+    rejected_log_records: count,
+    errorMessage: z.string().nullish(),
+    error_message: z.string().nullish(),
+  })
+  .nullish()
+/** The schema is strict, because another server's `{"status":"ok"}` is no confirmation. */
+const Answer = z
+  .strictObject({ partialSuccess: PartialSuccess, partial_success: PartialSuccess })
+  .optional()
+
+export function otlpSink(
+  settings: NonNullable<ShipSettings['otlp']>,
+  { clock }: Deps,
+): LogSink<LogRecord> {
+  const url = settings.url.replace(/(\/v1\/logs)?\/*$/, '')
+  const target = new HttpTarget({ ...settings, url }, clock)
+
+  async function post(
+    records: readonly LogRecord[],
+    signal: AbortSignal,
+  ): Promise<Rejected | undefined> {
+    const [request, body] = [{ path: PATH, signal }, JSON.stringify(toOtlp(records))]
+    const { value, status, headers } = await target.post(request, 'application/json', body, Answer)
+    // Some web servers answer each unknown path with an empty 200. Loki answers 204.
+    if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
+      throw new Error(`${url}${PATH} answers 200, but not as a receiver of OTLP does`)
+    return rejectedIn(value, records.length)
+  }
+
+  /** Only 400 is final. After each other status, a setting or the receiver is at fault, so the lines are kept. */
+  async function send(
+    records: readonly LogRecord[],
+    signal: AbortSignal,
+  ): Promise<Rejected | undefined> {
+    try {
+      return await post(records, signal)
+    } catch (failure) {
+      if (!hasStatus(failure, 400)) throw failure
+      // A port that wants TLS or protobuf also answers 400, but then it does so without records, too.
+      await post([], signal).catch((second: unknown) => {
+        if (!hasStatus(second, 422)) throw second // Loki's answer to an empty request
+      })
+      return { count: records.length, reason: failure.message }
+    }
+  }
+
+  return {
+    name: settings.url,
+    write: (records, signal) => target.writePage(records, batch => send(batch, signal)),
+  }
+}
+
+function rejectedIn(answer: z.infer<typeof Answer>, sent: number): Rejected | undefined {
+  const partial = answer?.partialSuccess ?? answer?.partial_success
+  const rejected = Math.min(partial?.rejectedLogRecords ?? partial?.rejected_log_records ?? 0, sent)
+  const words = quoteLine(partial?.errorMessage ?? partial?.error_message ?? undefined)
+  return rejected === 0 ? undefined : { count: rejected, reason: words ?? 'no reason' }
+}

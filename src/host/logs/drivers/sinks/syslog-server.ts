@@ -1,0 +1,184 @@
+/** The sink `syslog` of `log.ship`: messages of RFC 5424, by RELP or with octet counting (RFC 6587). */
+import { connect, isIP, type Socket } from 'node:net'
+import {
+  assert,
+  type Clock,
+  type Deps,
+  deferred,
+  messageOf,
+  type Timer,
+} from '../../../../base/tools/index.ts'
+import { networkProblem, readTls, tlsOptionsOf } from '../../../../base/outbound/index.ts'
+import type { LogRecord } from '../../record.ts'
+import { RelpError, RelpSession } from '../../relp.ts'
+import type { ShipSettings } from '../../schema.ts'
+import type { LogSink } from '../../sink.ts'
+import { toSyslogMessages } from '../../syslog-message.ts'
+import { parseSyslogUrl, type SyslogServer } from '../../syslog-url.ts'
+
+type Settings = NonNullable<ShipSettings['syslog']>
+
+/**
+ * TCP has no confirmation. Some servers accept a connection, and close it at once: a proxy without a
+ * backend, or TLS 1.3 that refuses the client certificate. Without this wait, they would swallow each page.
+ */
+const REFUSAL_MS = 250
+/** Firewalls forget a connection that is silent for some minutes. */
+const KEEPALIVE_MS = 30_000
+const BATCH_RECORDS_MAX = 500
+const CLOSE_MS = 1_000
+
+/** Keeps one connection. Each new one resolves the name and reads the certificates again. */
+export function syslogServerSink(
+  settings: Settings,
+  { clock }: Pick<Deps, 'clock'>,
+): LogSink<LogRecord> {
+  const server = parseSyslogUrl(settings.url)
+  assert(server !== undefined, 'the schema checks the URL')
+  let connection: Connection | undefined
+  /** The ids that the server has confirmed in a page that has failed later. So a slow server gets on. */
+  let confirmed = new Set<string>()
+  return {
+    name: settings.url,
+    async write(records, signal) {
+      if (connection?.isUsable !== true) {
+        connection?.close()
+        connection = new Connection(await prepareConnect(server, settings), server, clock)
+      }
+      const open = records.filter(({ id }) => !confirmed.has(id))
+      confirmed = new Set(records.filter(({ id }) => confirmed.has(id)).map(({ id }) => id))
+      for (let begin = 0; begin < open.length; begin += BATCH_RECORDS_MAX) {
+        const batch = open.slice(begin, begin + BATCH_RECORDS_MAX)
+        await connection.send(toSyslogMessages(batch), signal)
+        if (server.usesRelp) for (const { id } of batch) confirmed.add(id)
+      }
+      confirmed.clear()
+    },
+    close: () => connection?.close(),
+  }
+}
+
+/** @returns a function, because a socket needs its listener for errors at once */
+async function prepareConnect(
+  { host, port, usesTls }: SyslogServer,
+  settings: Settings,
+): Promise<() => Socket> {
+  if (!usesTls) return () => connect({ host, port })
+  const options = tlsOptionsOf({ tls: await readTls(settings) })
+  const tls = await import('node:tls')
+  try {
+    const secureContext = tls.createSecureContext(options)
+    const servername = options.servername ?? (isIP(host) === 0 ? host : undefined)
+    return () => tls.connect({ host, port, secureContext, ...(servername && { servername }) })
+  } catch (cause) {
+    throw new Error(`cert_file and key_file are no certificate with its key: ${messageOf(cause)}`, {
+      cause,
+    })
+  }
+}
+
+/** After its first failure, a connection is not used again. */
+class Connection {
+  readonly #socket: Socket
+  readonly #server: SyslogServer
+  readonly #clock: Clock
+  readonly #relp: RelpSession | undefined
+  /** Settles when the step that `send` waits for is done, or has failed. */
+  #step = deferred()
+  #failure: Error | undefined
+  #isNew = true
+
+  constructor(open: () => Socket, server: SyslogServer, clock: Clock) {
+    this.#socket = open()
+    this.#server = server
+    this.#clock = clock
+    this.#relp = server.usesRelp ? new RelpSession() : undefined
+    this.#step.promise.catch(() => undefined) // nobody may wait for it yet
+    this.#socket.on('error', failure => this.#fail(networkProblem(failure)))
+    this.#socket.on('end', () => this.#fail('has closed the connection'))
+    this.#socket.on('data', (bytes: Buffer) => this.#receive(bytes))
+  }
+
+  get isUsable(): boolean {
+    return this.#failure === undefined && this.#relp?.isUsedUp !== true
+  }
+
+  async send(messages: readonly string[], signal: AbortSignal): Promise<void> {
+    const onAbort = () => this.#fail(this.#silence())
+    signal.addEventListener('abort', onAbort)
+    if (signal.aborted) onAbort()
+    try {
+      if (this.#isNew) await this.#open()
+      if (this.#relp !== undefined) await this.#sendFrames(this.#relp.send(messages))
+      else await this.#sendCounted(messages)
+      this.#isNew = false
+    } finally {
+      signal.removeEventListener('abort', onAbort)
+    }
+  }
+
+  /** Says goodbye, because rsyslog logs an error for a session that only breaks off. */
+  close(): void {
+    if (this.#failure !== undefined) return
+    this.#failure = new Error('the connection is closed')
+    this.#step.reject(this.#failure)
+    this.#socket.setTimeout(CLOSE_MS, () => this.#socket.destroy())
+    this.#socket.end(this.#relp?.close() ?? '').unref()
+  }
+
+  async #open(): Promise<void> {
+    await this.#run(done => this.#socket.once(this.#server.usesTls ? 'secureConnect' : 'connect', done))
+    this.#socket.setNoDelay().setKeepAlive(true, KEEPALIVE_MS)
+    if (this.#relp !== undefined) await this.#sendFrames(this.#relp.open())
+  }
+
+  async #sendFrames(frames: string): Promise<void> {
+    if (frames !== '') await this.#run(() => this.#socket.write(frames))
+  }
+
+  async #sendCounted(messages: readonly string[]): Promise<void> {
+    const frames = messages.map(message => `${Buffer.byteLength(message)} ${message}`).join('')
+    await this.#run(done => this.#socket.write(frames, failure => failure ?? done()))
+    if (!this.#isNew) return
+    let timer: Timer | undefined
+    await this.#run(done => {
+      timer = this.#clock.after(REFUSAL_MS, done)
+    }).finally(() => timer?.cancel())
+  }
+
+  #run(start: (done: () => void) => void): Promise<void> {
+    if (this.#failure !== undefined) return Promise.reject(this.#failure)
+    this.#step = deferred()
+    start(this.#step.resolve)
+    return this.#step.promise
+  }
+
+  #receive(bytes: Buffer): void {
+    if (this.#failure !== undefined) return
+    if (this.#relp === undefined) {
+      this.#fail('answers, which a syslog server on TCP never does; check the port')
+      return
+    }
+    try {
+      const frames = this.#relp.receive(bytes)
+      if (frames !== '') this.#socket.write(frames)
+      if (this.#relp.isConfirmed) this.#step.resolve()
+    } catch (failure) {
+      if (!(failure instanceof RelpError)) throw failure
+      this.#fail(failure.message)
+    }
+  }
+
+  #silence(): string {
+    if (!this.#isNew || this.#socket.connecting) return 'does not take the lines in time'
+    return 'accepts the connection, but does not answer; check that this port has the protocol of the URL'
+  }
+
+  /** @param problem follows the address in a sentence */
+  #fail(problem: string): void {
+    const { host, port } = this.#server
+    this.#failure ??= new Error(`${isIP(host) === 6 ? `[${host}]` : host}:${port} ${problem}`)
+    this.#step.reject(this.#failure)
+    this.#socket.destroy()
+  }
+}

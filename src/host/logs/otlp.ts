@@ -1,0 +1,90 @@
+/** Records as OpenTelemetry's `ExportLogsServiceRequest` in JSON, with the names of its semantic conventions. */
+import { groupBy } from '../../base/tools/index.ts'
+import type { LogRecord, RequestFields } from './record.ts'
+
+/** OpenTelemetry's number and name for each severity of syslog (Logs Data Model, appendix B). */
+const SEVERITIES = [
+  [21, 'FATAL'],
+  [19, 'ERROR3'],
+  [18, 'ERROR2'],
+  [17, 'ERROR'],
+  [13, 'WARN'],
+  [10, 'INFO2'],
+  [9, 'INFO'],
+  [5, 'DEBUG'],
+] as const
+
+type Attributes = Readonly<Record<string, string | number | undefined>>
+
+/** Returns the body of a request, for `JSON.stringify`. The records of each log keep their order. */
+export function toOtlp(records: readonly LogRecord[]) {
+  const logs = groupBy(records, record => `${instanceId(record)} ${record.service}`)
+  return { resourceLogs: [...logs.values()].map(resourceLogs) }
+}
+
+/** Loki makes a stream for each instance, and refuses lines far behind the newest of a stream. So each log has its own id. */
+function instanceId({ host, dataset, service, instance }: LogRecord): string {
+  return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
+}
+
+function resourceLogs(records: readonly LogRecord[]) {
+  const first = records[0] as LogRecord
+  const attributes = toAttributes({
+    'service.name': first.service,
+    'service.instance.id': instanceId(first),
+    'host.name': first.host,
+  })
+  return {
+    resource: { attributes },
+    scopeLogs: [{ scope: { name: 'muster' }, logRecords: records.map(logRecord) }],
+  }
+}
+
+/** The severity of a service's line is not known, so the record has none. */
+function logRecord(record: LogRecord) {
+  const [severityNumber, severityText] = SEVERITIES[record.severity ?? -1] ?? []
+  const timeUnixNano = `${Math.max(1, Math.floor(record.atMs))}000000`
+  return {
+    timeUnixNano,
+    observedTimeUnixNano: timeUnixNano,
+    severityNumber,
+    severityText,
+    body: { stringValue: record.text },
+    attributes: toAttributes({
+      'log.record.uid': record.id,
+      'log.record.original': record.event?.json,
+      'event.name': record.event && `muster.${record.event.kind}`,
+      'muster.dataset': record.dataset,
+      'muster.offset': record.offset,
+      'muster.lost_bytes': record.lostBytes,
+      ...(record.request && requestAttributes(record.request)),
+    }),
+  }
+}
+
+function requestAttributes(request: RequestFields): Attributes {
+  return {
+    'client.address': request.client,
+    'server.address': request.host,
+    'http.request.method': request.method,
+    'url.path': request.path,
+    'http.response.status_code': request.status,
+    'muster.request_id': request.id,
+    'muster.duration_ms': request.ms,
+    'muster.pool': request.pool,
+    'muster.server': request.server,
+    'muster.address': request.address,
+    'muster.ending': request.ending,
+  }
+}
+
+/** OTLP writes integers of 64 bits as text. */
+function toAttributes(attributes: Attributes) {
+  const list = []
+  for (const key in attributes) {
+    const value = attributes[key]
+    if (typeof value === 'string') list.push({ key, value: { stringValue: value } })
+    else if (Number.isFinite(value)) list.push({ key, value: { intValue: value?.toFixed(0) } })
+  }
+  return list
+}

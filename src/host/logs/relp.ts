@@ -1,0 +1,97 @@
+/** The client's side of RELP, rsyslog's protocol with confirmations. It does no I/O. */
+import { quoteLine } from '../../base/tools/index.ts'
+
+const OFFERS = 'relp_version=0\nrelp_software=muster\ncommands=syslog'
+/** So many messages can be on their way without an answer. */
+const WINDOW = 1_024
+const ANSWER_BYTES_MAX = 4_096
+/** The number, the command and the length of the data. Without data, a newline follows at once. */
+const HEADER = /(\d{1,9}) ([a-z]{1,32}) (\d{1,9})(?: |(?=\n))/y
+const HEADER_LENGTH_MAX = 53
+/** Numbers have nine digits. A new session begins long before they wrap around. */
+const NUMBER_MAX = 900_000_000
+
+/** A server has made a mistake, or has refused. The message follows its address in a sentence. */
+export class RelpError extends Error {}
+
+export class RelpSession {
+  #waiting: readonly string[] = []
+  #sent = 0
+  #number = 0
+  readonly #unanswered = new Set<number>()
+  /** The beginning of an answer. One character is one byte. */
+  #rest = ''
+
+  /** True if the server has confirmed all that it was given. */
+  get isConfirmed(): boolean {
+    return this.#unanswered.size === 0 && this.#sent === this.#waiting.length
+  }
+
+  get isUsedUp(): boolean {
+    return this.#number > NUMBER_MAX
+  }
+
+  /** @returns the text to send. Messages may follow when it is confirmed */
+  open(): string {
+    return this.#frame('open', OFFERS)
+  }
+
+  /** Call it only while `isConfirmed`. @returns the text to send now */
+  send(messages: readonly string[]): string {
+    this.#waiting = messages
+    this.#sent = 0
+    return this.#fillWindow()
+  }
+
+  /** Reads answers. @returns the text to send now. @throws RelpError. Then the session is over */
+  receive(bytes: Buffer): string {
+    const text = this.#rest + bytes.toString('latin1')
+    let start = 0
+    for (let end = this.#read(text, 0); end !== undefined; end = this.#read(text, start)) start = end
+    this.#rest = text.slice(start)
+    return this.#fillWindow()
+  }
+
+  /** @returns the text to send */
+  close(): string {
+    return `${++this.#number} close 0\n`
+  }
+
+  #fillWindow(): string {
+    const next = this.#waiting.slice(this.#sent, this.#sent + WINDOW - this.#unanswered.size)
+    this.#sent += next.length
+    return next.map(message => this.#frame('syslog', message)).join('')
+  }
+
+  #frame(command: string, data: string): string {
+    this.#unanswered.add(++this.#number)
+    return `${this.#number} ${command} ${Buffer.byteLength(data)} ${data}\n`
+  }
+
+  /** @returns the end of the answer. Undefined if a part of it is still missing */
+  #read(text: string, start: number): number | undefined {
+    HEADER.lastIndex = start
+    const [header, number, command, length] = HEADER.exec(text) ?? []
+    if (header === undefined) {
+      const rest = text.slice(start)
+      if (rest.length <= HEADER_LENGTH_MAX && /^(\d[\w ]*)?$/.test(rest)) return undefined
+      throw notRelp(rest)
+    }
+    if (Number(length) > ANSWER_BYTES_MAX) throw new RelpError(`sends an answer of ${length} bytes`)
+    const end = start + header.length + Number(length)
+    if (text.length <= end) return undefined
+    if (command === 'serverclose') throw new RelpError('has closed the connection')
+    if (command !== 'rsp' || text[end] !== '\n') throw notRelp(text.slice(start))
+    const data = text.slice(start + header.length, end)
+    if (!/^200(\s|$)/.test(data))
+      throw new RelpError(`answers ${quoteLine(data) ?? 'without a status'}`)
+    if (!this.#unanswered.delete(Number(number)))
+      throw new RelpError('confirms a message that was not sent')
+    return end + 1
+  }
+}
+
+function notRelp(text: string): RelpError {
+  const start = text.slice(0, HEADER_LENGTH_MAX).replace(/[^ -~]/g, '.')
+  return new RelpError(`does not answer in RELP, but with ${JSON.stringify(start)}`)
+}

@@ -1,0 +1,174 @@
+import { type Deps, messageOf, sumOf } from '../../../../base/tools/index.ts'
+import type { LogReader } from '../../drivers/log-reader.ts'
+import type { LogRecord, SinkStatus } from '../../record.ts'
+import type { LogSource, SourcePage } from '../../sink.ts'
+import type { HostLogs } from '../host-logs.ts'
+import { type PagePart, readPart } from '../log-page.ts'
+import {
+  formatPositions,
+  HISTORY,
+  offsetIn,
+  parsePositions,
+  type Position,
+  type Positions,
+} from '../positions.ts'
+import { Records } from '../records.ts'
+import { type SinkSpec, takesLog } from '../sinks.ts'
+import type { LogFiles } from './log-files.ts'
+
+const PAGE_BYTES = 256 * 1024
+const PART_BYTES_MIN = 8 * 1024
+/** One read of the journal reads a whole segment. So it is repeated only so often for records that are not there. */
+const HISTORY_RETRY_MS = 5_000
+const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
+
+/** Joins the logs that pass the filter of one sink into one source. Logs that have a backlog get equal parts of each page. */
+export class AllLogs implements LogSource<LogRecord> {
+  /** True when the services have ended. */
+  isComplete = false
+  readonly #files: LogFiles
+  readonly #host: HostLogs
+  readonly #deps: Deps
+  readonly #filter: Pick<SinkSpec, 'onlyLog'>
+  /** The positions after the last page, which the sink may not have yet. */
+  #read: Positions | undefined
+  #reportedLostBytes = 0
+  #gapsWithoutSize = 0
+  /** The number of logs that had more lines than their part of the last page. */
+  #busyCount = 1
+  #turn = 0
+  #historyTried = { lastIndex: -1, atMs: 0 }
+  /** The last part of the history that was read. */
+  #history: PagePart | undefined
+  readonly #unreadable = new Set<string>()
+
+  constructor(files: LogFiles, host: HostLogs, deps: Deps, filter: Pick<SinkSpec, 'onlyLog'> = {}) {
+    this.#filter = filter
+    this.#files = files
+    this.#host = host
+    this.#deps = deps
+  }
+
+  async read(after: string): Promise<SourcePage<LogRecord>> {
+    const before = parsePositions(after)
+    const history = takesLog(this.#filter, HISTORY)
+      ? await this.#readHistory(before.get(HISTORY))
+      : undefined
+    const names = this.#names()
+    const positions = new Map([...before].filter(([log]) => log === HISTORY || names.includes(log)))
+    const parts = new Map(history === undefined ? [] : [[HISTORY, history]])
+    const shareBytes = PAGE_BYTES / this.#busyCount
+    const wallMs = this.isComplete ? undefined : this.#deps.clock.wallMs()
+    const first = this.#turn++ % Math.max(1, names.length) // if the page gets full, another log is the first next time
+    let bytes = 0
+    for (const log of [...names.slice(first), ...names.slice(0, first)]) {
+      // A quiet log gets a small part also in a full page, so it never waits for a busy one.
+      const roomBytes = Math.max(PART_BYTES_MIN, Math.min(shareBytes, PAGE_BYTES - bytes))
+      const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
+      const part = this.#use(log, reader =>
+        readPart(reader, new Records(this.#host, log, reader.generation), query),
+      )
+      if (part !== undefined) parts.set(log, part)
+      bytes += part?.bytes ?? 0
+    }
+    for (const [log, { next }] of parts) positions.set(log, next)
+    const lines = [...parts.values()].flatMap(({ records }) => records)
+    const busyCount = [...parts.values()].filter(({ more }) => more).length
+    this.#busyCount = Math.max(1, busyCount)
+    this.#read = positions
+    this.#history = history
+    for (const { dataset, lostBytes } of lines)
+      if (lostBytes !== undefined) this.#reportedLostBytes += lostBytes
+      else if (dataset === 'gap') this.#gapsWithoutSize++
+    return { lines, next: formatPositions(positions), more: busyCount > 0 }
+  }
+
+  /** Names a log that cannot be read, so that its lines are not shipped. */
+  get unreadableLog(): string | undefined {
+    const names = this.#unreadable.size === 0 ? [] : this.#names()
+    return names.find(log => this.#unreadable.has(log))
+  }
+
+  /** Measures the lines after the positions that the sink has confirmed. */
+  backlog(
+    confirmed: Positions,
+  ): Pick<SinkStatus, 'behindBytes' | 'behindMs' | 'lostBytes' | 'gapsWithoutSize'> {
+    const wallMs = this.#deps.clock.wallMs()
+    const logs = this.#names().flatMap(
+      log =>
+        this.#use(log, reader => {
+          const { generation, begin, end } = reader
+          const offset = Math.max(begin, offsetIn(generation, confirmed.get(log)))
+          return {
+            bytes: Math.max(0, end - offset),
+            ms: offset < end ? wallMs - reader.timeAt(offset) : 0,
+            lostBytes: Math.max(0, begin - offsetIn(generation, (this.#read ?? confirmed).get(log))),
+          }
+        }) ?? [],
+    )
+    const history = this.#historyBacklog(confirmed.get(HISTORY), wallMs)
+    return {
+      behindBytes: history.bytes + sumOf(logs, 'bytes'),
+      behindMs: Math.round(Math.max(0, history.ms, ...logs.map(({ ms }) => ms))),
+      lostBytes: this.#reportedLostBytes + sumOf(logs, 'lostBytes'),
+      ...(this.#gapsWithoutSize > 0 && { gapsWithoutSize: this.#gapsWithoutSize }),
+    }
+  }
+
+  #names(): string[] {
+    return this.#files.names().filter(log => takesLog(this.#filter, log))
+  }
+
+  /** The bytes are an estimate, because the journal knows only the sizes of whole segments. */
+  #historyBacklog(confirmed: Position | undefined, wallMs: number) {
+    if (this.#history === undefined) return { bytes: 0, ms: 0 }
+    const { records, next, bytes, more } = this.#history
+    const isConfirmed = offsetIn(next.generation, confirmed) >= next.offset
+    if (isConfirmed && !more) return { bytes: 0, ms: 0 }
+    const { atMs = wallMs } = records.at(isConfirmed ? -1 : 0) ?? {}
+    return { bytes: bytes + this.#host.journal.bytesAfter(next.offset), ms: wallMs - atMs }
+  }
+
+  #use<T>(log: string, use: (reader: LogReader) => T): T | undefined {
+    try {
+      const result = this.#files.read(log, use)
+      this.#unreadable.delete(log)
+      return result
+    } catch (failure) {
+      if (!this.#unreadable.has(log))
+        this.#deps.log.warn({ log, reason: messageOf(failure) }, CANNOT_READ)
+      this.#unreadable.add(log)
+      return undefined
+    }
+  }
+
+  async #readHistory(after: Position | undefined): Promise<PagePart | undefined> {
+    const { journal } = this.#host
+    const { lastIndex } = journal
+    const nowMs = this.#deps.clock.nowMs()
+    const tried = this.#historyTried
+    const isTried = tried.lastIndex === lastIndex
+    if (isTried && (after?.offset === lastIndex || nowMs - tried.atMs < HISTORY_RETRY_MS))
+      return undefined
+    const generation = this.#files.journalGeneration(this.#deps.random)
+    if (generation === undefined) return undefined
+    const index = offsetIn(generation, after)
+    const page = await journal.read({ after: index, limit: 1_000 })
+    const make = new Records(this.#host, HISTORY, generation)
+    const records: LogRecord[] = []
+    let bytes = 0
+    for (const event of page.records) {
+      if (bytes > PAGE_BYTES / 2) break
+      const record = make.ofEvent(event)
+      records.push(record)
+      bytes += record.text.length + (record.event?.json.length ?? 0)
+    }
+    const more = page.more || records.length < page.records.length
+    if (!more) this.#historyTried = { lastIndex, atMs: nowMs }
+    const [first, last] = [records[0], records.at(-1)]
+    if (first === undefined || last === undefined) return undefined
+    if (after !== undefined && (after.generation !== generation || index + 1 < journal.firstIndex))
+      records.unshift(make.ofUnknownGap(first.offset, first.atMs))
+    return { records, next: { generation, offset: last.offset }, bytes, more }
+  }
+}

@@ -1,0 +1,335 @@
+import {
+  appendFileSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { until } from '../../../../../lab/harness/wait.ts'
+import { silentLog, systemClock, systemRandom } from '../../../../base/tools/index.ts'
+import { openJournal } from '../../../../base/journal/index.ts'
+import { LogReader } from '../../drivers/log-reader.ts'
+import { LogTail } from '../../drivers/log-tail.ts'
+import { deleteOldLogs, readLogs } from '../../drivers/logs.ts'
+import { ship } from '../../schema.ts'
+import type { HostLogs } from '../host-logs.ts'
+import { parsePositions } from '../positions.ts'
+import type { ShippingSettings } from '../sinks.ts'
+import { AllLogs } from './all-logs.ts'
+import { LogFiles } from './log-files.ts'
+import { Shipper } from './shipper.ts'
+
+const deps = { clock: systemClock, random: systemRandom, log: silentLog }
+const LAST_LINES = { msMax: 100_000, hurry: new AbortController().signal }
+const LOG_BYTES_MAX = 2 ** 16
+
+interface Shipped {
+  readonly message: string
+  readonly event: { readonly id: string; readonly dataset: string }
+  readonly muster?: { readonly lost_bytes: number }
+}
+
+/** A state directory with real logs and a real journal. Its sink is a file. */
+async function openHost() {
+  const directory = mkdtempSync(join(tmpdir(), 'muster-shipping-'))
+  const [services, sinkPath] = [join(directory, 'services'), join(directory, 'all.json')]
+  mkdirSync(services)
+  const journal = await openJournal({ directory: join(directory, 'journal'), maxBytes: 2 ** 20 }, deps)
+  const logs: HostLogs = {
+    node: 'n1',
+    journal,
+    contentOf: (_log, text) => ({ text }),
+    sentenceOf: ({ kind }) => kind,
+  }
+  const tails = new Map<string, LogTail>()
+  let shipper: Shipper | undefined
+  const closeTails = () => {
+    for (const tail of tails.values()) tail.close()
+    tails.clear()
+  }
+  onTestFinished(async () => {
+    closeTails()
+    await shipper?.stop()
+    await journal.close()
+    rmSync(directory, { recursive: true, force: true })
+  })
+  const pathOf = (log: string) => join(services, `${log}.log`)
+  const shipped = (): Shipped[] =>
+    existsSync(sinkPath)
+      ? readFileSync(sinkPath, 'utf8')
+          .split('\n')
+          .slice(0, -1)
+          .map(line => JSON.parse(line))
+      : []
+  return {
+    directory,
+    services,
+    journal,
+    pathOf,
+    shipped,
+    texts: () => shipped().map(({ message }) => message),
+    source: (wallMs = Date.now) =>
+      new AllLogs(new LogFiles(directory), logs, { ...deps, clock: { ...systemClock, wallMs } }),
+    /** Starts the next agent. Its sink gets nothing before `shipAll`. */
+    async startAgent(ship_max_bytes = 2 ** 28, sinks: Partial<ShippingSettings> = {}) {
+      closeTails()
+      await shipper?.stop()
+      shipper = new Shipper(directory, deps)
+      await shipper.configure({ ship: ship.parse({ file: sinkPath }), ship_max_bytes, ...sinks })
+      return shipper
+    },
+    async shipAll() {
+      await shipper?.start(logs)
+      await shipper?.stop(LAST_LINES)
+    },
+    write(log: string, output: string | Buffer, atMs?: number) {
+      // With `onLine`, space is reserved in the background, which changes the time of the file.
+      const onLine = shipper && (() => undefined)
+      const [maxBytes, keptLines] = [shipper ? LOG_BYTES_MAX : 2 ** 26, shipper?.keptLines]
+      const tail = tails.get(log) ?? new LogTail(pathOf(log), maxBytes, { ...deps, keptLines }, onLine)
+      tails.set(log, tail)
+      appendFileSync(pathOf(log), output)
+      if (atMs !== undefined) utimesSync(pathOf(log), atMs / 1_000, atMs / 1_000)
+      tail.finish()
+    },
+  }
+}
+
+/** Each line has 100 bytes with its newline. */
+const numbered = (from: number, count: number) =>
+  Array.from({ length: count }, (_, index) => `line ${from + index} `.padEnd(99, 'x'))
+const outputOf = (lines: readonly string[]) => `${lines.join('\n')}\n`
+
+function beginOf(path: string): number {
+  using reader = new LogReader(path)
+  return reader.begin
+}
+
+test('a log keeps the lines that a sink lacks, also for the next agent, and shrinks when the sink has them', async () => {
+  const host = await openHost()
+  const lines = numbered(0, 6_000)
+  await host.startAgent()
+  host.write('web', outputOf(lines.slice(0, 3_000)))
+  await host.startAgent()
+  host.write('web', outputOf(lines.slice(3_000)))
+  await host.shipAll()
+  expect(host.texts()).toEqual(lines)
+  await until(() => statSync(host.pathOf('web')).blocks * 512 <= LOG_BYTES_MAX)
+})
+
+test('with a buffer that is too small, the sink and the status get the exact size of the gap', async () => {
+  const host = await openHost()
+  const shipper = await host.startAgent(200_000)
+  host.write('web', outputOf(numbered(0, 6_000)))
+  await until(() => beginOf(host.pathOf('web')) >= 600_000 - 200_000)
+  const lostBytes = beginOf(host.pathOf('web'))
+  expect(lostBytes).toBeLessThan(500_000)
+  await host.shipAll()
+  const [gap, ...rest] = host.shipped()
+  expect(gap).toMatchObject({ event: { dataset: 'muster.gap' }, muster: { lost_bytes: lostBytes } })
+  expect(rest.map(({ message }) => message)).toEqual(numbered(0, 6_000).slice(lostBytes / 100))
+  expect(shipper.status()).toMatchObject([{ sink: 'file', lostBytes, behindBytes: 0, behindMs: 0 }])
+  const { lines } = readLogs(host.services, { isWanted: () => true, after: new Map([['web', 0]]) })
+  expect(lines[0]?.text).toMatch(/^\(muster: \d+ bytes of this log were deleted/)
+})
+
+test('a log that was emptied and has grown beyond its old end is shipped whole, with new ids', async () => {
+  const host = await openHost()
+  await host.startAgent()
+  host.write('web', outputOf(numbered(0, 100)))
+  await host.shipAll()
+  await host.startAgent()
+  host.write('web', 'lost\n')
+  writeFileSync(host.pathOf('web'), outputOf(numbered(1_000, 150)).replaceAll('x', 'y'))
+  host.write('web', '')
+  await host.shipAll()
+  const records = host.shipped()
+  expect(records[100]?.event.dataset).toBe('muster.gap')
+  expect(new Set(records.map(({ event }) => event.id)).size).toBe(251)
+})
+
+test('after a power failure has cut a log, new lines do not get the ids of the lost ones', async () => {
+  const host = await openHost()
+  await host.startAgent()
+  host.write('web', 'one\n')
+  host.write('web', 'two\n')
+  await host.shipAll()
+  await host.startAgent()
+  truncateSync(host.pathOf('web'), 4)
+  truncateSync(`${host.pathOf('web')}.times`, 64)
+  host.write('web', 'new\n')
+  await host.shipAll()
+  expect(host.texts().at(-1)).toBe('new')
+  expect(new Set(host.shipped().map(({ event }) => event.id)).size).toBe(host.shipped().length)
+})
+
+test('the log of a former service stays until it is shipped, or the sink is told its size', async () => {
+  const host = await openHost()
+  const { keptLines } = await host.startAgent(15_000)
+  host.write('older', outputOf(numbered(0, 100)))
+  host.write('old', outputOf(numbered(0, 100)))
+  const nextMonthMs = Date.now() + 30 * 24 * 3_600_000
+  const cleanUp = () => deleteOldLogs(host.services, () => false, nextMonthMs, keptLines)
+  cleanUp()
+  await host.shipAll()
+  expect(host.shipped().flatMap(({ muster }) => muster?.lost_bytes ?? [])).toEqual([10_000])
+  expect(host.shipped()).toHaveLength(101)
+  cleanUp()
+  expect(['old', 'older'].filter(log => existsSync(host.pathOf(log)))).toEqual([])
+})
+
+test('lines of 1 MB, with NUL bytes or without UTF-8 hide no other line', async () => {
+  const host = await openHost()
+  await host.startAgent()
+  const zeros = '\0'.repeat(1_000_000)
+  host.write('web', `first\n\0\0second\n${'é'.repeat(500_000)}\n`)
+  host.write('web', Buffer.from([0xff, 0x41, 0x0a]))
+  host.write('web', `${zeros}\nbetween\n${zeros}\nlast\n`)
+  await host.shipAll()
+  const lines = host.shipped().filter(({ event }) => event.dataset === 'muster.service')
+  const texts = lines.map(({ message }) => message)
+  expect(texts.filter(text => text.startsWith('é')).join('')).toBe('é'.repeat(500_000))
+  const others = texts.filter(text => !/^é|^\0+$/.test(text))
+  expect(others).toEqual(['first', '\0\0second', '\ufffdA', 'between', 'last'])
+})
+
+test('a stack trace that comes in parts is one record, and the next agent makes the same records', async () => {
+  const host = await openHost()
+  let wallMs = 10_000
+  const source = host.source(() => wallMs)
+  host.write('web', 'up\nError: no cart\n', wallMs)
+  const first = await source.read('')
+  host.write('web', '    at open (cart.js:1:2)\n', (wallMs += 200))
+  expect((await source.read(first.next)).lines).toEqual([])
+  wallMs += 3_000
+  const second = await source.read(first.next)
+  host.write('web', '    at late (cart.js:3:4)\n', wallMs)
+  wallMs -= 3_600_000 // a clock that is set back holds no line back
+  const lines = [...first.lines, ...second.lines, ...(await source.read(second.next)).lines]
+  expect(lines.map(({ text }) => text)).toEqual([
+    'up',
+    'Error: no cart\n    at open (cart.js:1:2)',
+    '    at late (cart.js:3:4)',
+  ])
+  expect((await host.source().read('')).lines).toEqual(lines)
+})
+
+test('a log with a large backlog delays no other log, and no page ends inside a stack trace', async () => {
+  const host = await openHost()
+  const trace = `Error\n${'    at open (cart.js:1:2)\n'.repeat(200)}`
+  host.write('busy', trace.repeat(200), 1_000)
+  const source = host.source()
+  let page = await source.read('')
+  const texts = page.lines.map(({ text }) => text)
+  for (let count = 1; page.more; count++) {
+    host.write('quiet', `${count}\n`, 2_000)
+    page = await source.read(page.next)
+    expect(page.lines.map(({ text }) => text)).toContain(String(count))
+    texts.push(...page.lines.filter(({ service }) => service === 'busy').map(({ text }) => text))
+  }
+  expect(texts).toEqual(Array.from({ length: 200 }, () => trace.trimEnd()))
+})
+
+test('the history is shipped once, and gets other ids when its directory was deleted', async () => {
+  const host = await openHost()
+  host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.journal.flush()
+  const page = await host.source().read('')
+  expect(page.lines).toMatchObject([{ dataset: 'history', text: 'command', offset: 1 }])
+  expect((await host.source().read(page.next)).lines).toEqual([])
+  rmSync(join(host.directory, 'journal/generation'))
+  const { lines } = await host.source().read(page.next)
+  expect(lines.map(({ dataset }) => dataset)).toEqual(['gap', 'history'])
+  expect(lines[1]?.id).not.toBe(page.lines[0]?.id)
+})
+
+test('a service cannot fake a gap by writing NUL bytes between its lines, or after them', async () => {
+  const host = await openHost()
+  const shipper = await host.startAgent()
+  const zeros = '\0'.repeat(20_000)
+  host.write('web', `first\n${zeros}second\n${zeros}`)
+  await host.shipAll()
+  expect(host.texts()).toEqual(['first', 'second'])
+  expect(shipper.status()).toMatchObject([{ lostBytes: 0, behindBytes: 0 }])
+})
+
+test('lines that a full disk has turned into a hole are a gap, although their times are still there', async () => {
+  const host = await openHost()
+  host.write('web', outputOf(numbered(0, 200)), 1_000)
+  writeFileSync(host.pathOf('web'), Buffer.alloc(8_192), { flag: 'r+' })
+  const { lines } = await host.source().read('')
+  expect(lines.flatMap(({ lostBytes }) => lostBytes ?? [])).toEqual([8_192])
+})
+
+test('a sink that lacks only the history is behind, until it has confirmed the last page', async () => {
+  const host = await openHost()
+  for (let count = 0; count < 1_500; count++)
+    host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.journal.flush()
+  const source = host.source(() => Date.now() + 120_000)
+  let page = { next: '', more: true }
+  while (page.more) {
+    const confirmed = parsePositions(page.next)
+    page = await source.read(page.next)
+    expect(source.backlog(confirmed).behindBytes).toBeGreaterThan(0)
+    expect(source.backlog(confirmed).behindMs).toBeGreaterThan(60_000)
+    expect(source.backlog(parsePositions(page.next)).behindBytes > 0).toBe(page.more)
+  }
+})
+
+test('the copy of the access log has each new request once, although logrotate moves the file and the agent restarts', async () => {
+  const host = await openHost()
+  const path = join(host.directory, 'site.log')
+  const sinks = { ship: ship.parse({}), accessLog: { path } }
+  host.write('access', 'before the setting\n')
+  const { keptLines } = await host.startAgent(undefined, sinks)
+  host.write('access', 'request 1\n')
+  host.write('web', 'no request\n')
+  host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.journal.flush()
+  await host.shipAll()
+  expect(keptLines(host.pathOf('web'), '')).toBeUndefined()
+  expect(existsSync(join(host.directory, 'shipping/muster.agent.log'))).toBe(false)
+
+  renameSync(path, `${path}.1`)
+  writeFileSync(path, '2026-12-26T10:00:00.123Z half a li')
+  host.write('access', 'request 2\n')
+  await host.startAgent(undefined, sinks)
+  await host.shipAll()
+  expect(readFileSync(`${path}.1`, 'utf8')).toMatch(/^[\d-]{10}T[\d:.]{12}Z request 1\n$/)
+  expect(readFileSync(path, 'utf8')).toMatch(/^[\d-]{10}T[\d:.]{12}Z request 2\n$/)
+})
+
+test('no line is repeated because the position cannot be saved', async () => {
+  const host = await openHost()
+  mkdirSync(join(host.directory, 'shipping/file.position.new'), { recursive: true })
+  await host.startAgent()
+  host.write('web', 'once\n')
+  await host.shipAll()
+  expect(host.texts()).toEqual(['once'])
+})
+
+test('a replica has the same name in its logs and its records, also while a second instance replaces it', async () => {
+  const host = await openHost()
+  for (const log of ['web', 'web.b', 'web.2', 'web.2.b']) host.write(log, `${log}\n`, 1_000)
+  const { lines: records } = await host.source().read('')
+  expect(
+    Object.fromEntries(records.map(({ text, service, instance }) => [text, [service, instance]])),
+  ).toEqual({
+    web: ['web', undefined],
+    'web.b': ['web', undefined],
+    'web.2': ['web', 'web.2'],
+    'web.2.b': ['web', 'web.2'],
+  })
+  const { lines } = readLogs(host.services, { isWanted: name => name === 'web.2' })
+  expect(lines.map(({ text }) => text).sort()).toEqual(['web.2', 'web.2.b'])
+})

@@ -1,0 +1,115 @@
+import { rm } from 'node:fs/promises'
+import { type Deps, JobQueue, messageOf } from '../../../../base/tools/index.ts'
+import type { KeptLines } from '../../drivers/log-tail.ts'
+import type { SinkStatus } from '../../record.ts'
+import type { HostLogs, OwnLog } from '../host-logs.ts'
+import { AGENT_LOG, offsetIn } from '../positions.ts'
+import { type ShippingSettings, SINK_NAMES, type SinkSpec, sinksOf, takesLog } from '../sinks.ts'
+import { LogFiles, OwnLogFile } from './log-files.ts'
+import { type LastLines, positionPath, SinkCopy } from './sink-copy.ts'
+
+const NO_OWN_LOG = "cannot store the agent's own log, so it is not shipped. The other logs are shipped"
+const LINES_LEFT =
+  'some lines are not shipped. They stay in state_dir, and the next agent that finds them there sends them'
+
+/** Ships the logs of this host. Each sink has a loop of its own, so a slow one does not delay the others. */
+export class Shipper {
+  readonly #files: LogFiles
+  readonly #deps: Deps & { readonly log: OwnLog }
+  readonly #copies = new Map<string, SinkCopy>()
+  readonly #changes = new JobQueue()
+  #settings: ShippingSettings | undefined
+  #host: HostLogs | undefined
+  #ownLog: OwnLogFile | undefined
+  #isEnded = false
+
+  constructor(stateDir: string, deps: Deps & { readonly log: OwnLog }) {
+    this.#files = new LogFiles(stateDir)
+    this.#deps = deps
+  }
+
+  /** Tells the logs which lines a sink still lacks. It works from `configure` on, also before `start`. */
+  readonly keptLines: KeptLines = (path, generation) => {
+    const log = this.#files.nameOf(path)
+    const copies = [...this.#copies.values()].filter(copy => copy.takes(log))
+    if (this.#settings === undefined || copies.length === 0) return undefined
+    const offsets = copies.map(copy => offsetIn(generation, copy.positions.get(log)))
+    return {
+      from: Math.min(...offsets),
+      shippedEnd: Math.max(...offsets),
+      bytesMax: this.#settings.ship_max_bytes,
+    }
+  }
+
+  /** Adds, changes and removes sinks. */
+  configure(settings: ShippingSettings): Promise<void> {
+    this.#settings = settings
+    return this.#changes.run(() => this.#update())
+  }
+
+  /** Begins to send. */
+  start(host: HostLogs): Promise<void> {
+    this.#host = host
+    return this.#changes.run(() => this.#update())
+  }
+
+  status(): SinkStatus[] {
+    return [...this.#copies.values()].flatMap(copy => copy.status() ?? [])
+  }
+
+  /** @param lastLines undefined: the services go on, and the next agent sends their lines */
+  stop(lastLines?: LastLines): Promise<void> {
+    this.#isEnded = true
+    return this.#changes.run(async () => {
+      this.#ownLog?.flush()
+      await Promise.all([...this.#copies.values()].map(copy => copy.stop(lastLines)))
+      const statuses = lastLines === undefined ? [] : this.status()
+      this.#closeOwnLog()
+      for (const { sink, behindBytes: bytes, failure } of statuses)
+        if (bytes === 0 && failure === undefined) this.#deps.log.info({ sink }, 'all lines are shipped')
+        else
+          this.#deps.log.warn({ sink, bytes, reason: failure?.problem ?? 'the time is up' }, LINES_LEFT)
+    })
+  }
+
+  async #update(): Promise<void> {
+    if (this.#settings === undefined || this.#isEnded) return
+    const sinks = sinksOf(this.#settings)
+    const needsOwnLog = sinks.some(sink => takesLog(sink, AGENT_LOG))
+    if (needsOwnLog) this.#openOwnLog()
+    for (const name of SINK_NAMES) {
+      const sink = sinks.find(sink => sink.name === name)
+      await (sink === undefined ? this.#remove(name) : this.#apply(sink))
+    }
+    if (!needsOwnLog) this.#closeOwnLog()
+  }
+
+  async #apply(sink: SinkSpec): Promise<void> {
+    let copy = this.#copies.get(sink.name)
+    if (copy === undefined) {
+      this.#copies.set(sink.name, (copy = new SinkCopy(sink, this.#files, this.#deps)))
+      await copy.load()
+    }
+    if (this.#host !== undefined) await copy.start(sink, this.#host)
+  }
+
+  async #remove(name: string): Promise<void> {
+    await this.#copies.get(name)?.stop()
+    this.#copies.delete(name)
+    if (this.#host === undefined) return // the settings can still change during the agent's start
+    await rm(positionPath(this.#files, name), { force: true }).catch(() => undefined)
+  }
+
+  #openOwnLog(): void {
+    try {
+      this.#ownLog ??= new OwnLogFile(this.#files, this.#deps, this.keptLines)
+    } catch (failure) {
+      this.#deps.log.warn({ reason: messageOf(failure) }, NO_OWN_LOG)
+    }
+  }
+
+  #closeOwnLog(): void {
+    this.#ownLog?.[Symbol.dispose]()
+    this.#ownLog = undefined
+  }
+}

@@ -1,0 +1,152 @@
+import { join } from 'node:path'
+import { type Deps, makeDirectory, messageOf, type Timer } from '../../../../base/tools/index.ts'
+import { copyLog } from '../../copy-log.ts'
+import type { LogRecord, SinkStatus } from '../../record.ts'
+import type { LogSink } from '../../sink.ts'
+import type { HostLogs } from '../host-logs.ts'
+import { formatPositions, parsePositions, type Positions } from '../positions.ts'
+import { SinkHealth } from '../sink-health.ts'
+import { type SinkSpec, takesLog } from '../sinks.ts'
+import { AllLogs } from './all-logs.ts'
+import type { LogFiles } from './log-files.ts'
+import { readPosition, savePosition } from './position-file.ts'
+
+const WRITE_MS_MAX = 30_000
+/** The time for a page that is on its way when a sink changes, or at a handover. It would come twice otherwise. */
+const PAGE_MS = 250
+const CANNOT_SAVE =
+  'cannot save how far logs are shipped; shipping continues, but the next agent will send some lines again'
+
+/** The time for the last lines, when the services have ended. */
+export interface LastLines {
+  readonly msMax: number
+  /** This signal cuts the time to that of one page. */
+  readonly hurry: AbortSignal
+}
+
+interface Run {
+  /** The settings of the sink, as JSON. */
+  readonly settings: string
+  readonly sink: LogSink<LogRecord>
+  readonly health: SinkHealth
+  readonly stop: AbortController
+  readonly timeUp: AbortController
+  readonly ended: Promise<void>
+}
+
+/** Copies logs to one sink. It keeps its positions when the settings of the sink change. */
+export class SinkCopy {
+  /** The positions that the sink has confirmed. */
+  positions: Positions = new Map()
+  readonly #sink: Omit<SinkSpec, 'settings' | 'create'>
+  readonly #files: LogFiles
+  readonly #deps: Deps
+  #source: AllLogs | undefined
+  #run: Run | undefined
+  #unreadableSinceMs: number | undefined
+  #canSave = true
+
+  constructor(sink: SinkSpec, files: LogFiles, deps: Deps) {
+    this.#sink = sink
+    this.#files = files
+    this.#deps = { ...deps, log: deps.log.child({ sink: sink.name }) }
+  }
+
+  takes(log: string): boolean {
+    return takesLog(this.#sink, log)
+  }
+
+  /** Reads the saved positions. For a new sink, it saves the place in each log at which the sink begins. */
+  async load(): Promise<void> {
+    const saved = await readPosition(positionPath(this.#files, this.#sink.name))
+    if (saved) return void (this.positions = parsePositions(saved))
+    await makeDirectory(this.#files.directory, 0o700).catch(() => undefined) // `#save` reports it
+    const first = this.#files
+      .names()
+      .filter(log => this.takes(log))
+      .flatMap(log => {
+        try {
+          const position = this.#files.read(log, ({ generation, begin, end }) => ({
+            generation,
+            offset: this.#sink.skipsOldLines === true ? end : begin,
+          }))
+          return position === undefined ? [] : [[log, position] as const]
+        } catch {
+          return [] // `AllLogs` reports it
+        }
+      })
+    await this.#save(formatPositions(new Map(first)))
+  }
+
+  /** Begins to send. If the settings have changed, it replaces the sink that runs. */
+  async start(spec: SinkSpec, host: HostLogs): Promise<void> {
+    const settings = JSON.stringify(spec.settings)
+    if (this.#run?.settings === settings) return
+    const sink = await spec.create(this.#deps)
+    await this.stop()
+    const { clock, random } = this.#deps
+    const health = new SinkHealth(this.#deps)
+    const [stop, timeUp] = [new AbortController(), new AbortController()]
+    const ended = copyLog(
+      {
+        source: (this.#source ??= new AllLogs(this.#files, host, this.#deps, this.#sink)),
+        sink,
+        after: formatPositions(this.positions),
+        savePosition: position => this.#save(position),
+        onAttempt: attempt => health.record(attempt),
+        random,
+        writeMsMax: WRITE_MS_MAX,
+        timeUp: timeUp.signal,
+      },
+      clock,
+      stop.signal,
+    )
+    this.#run = { settings, sink, health, stop, timeUp, ended: ended.finally(() => sink.close?.()) }
+  }
+
+  /** Ends the copy. Without `lastLines`, it only finishes the page that is on its way. */
+  async stop(lastLines?: LastLines): Promise<void> {
+    if (this.#run === undefined || this.#source === undefined) return
+    const { stop, timeUp, ended } = this.#run
+    const timers: Timer[] = []
+    const endAfter = (ms: number) => timers.push(this.#deps.clock.after(ms, () => timeUp.abort()))
+    const hurry = () => endAfter(PAGE_MS)
+    endAfter(lastLines === undefined || lastLines.hurry.aborted ? PAGE_MS : lastLines.msMax)
+    lastLines?.hurry.addEventListener('abort', hurry)
+    this.#source.isComplete = lastLines !== undefined
+    stop.abort()
+    await ended
+    lastLines?.hurry.removeEventListener('abort', hurry)
+    for (const timer of timers) timer.cancel()
+  }
+
+  /** Returns undefined before the start. */
+  status(): SinkStatus | undefined {
+    if (this.#run === undefined || this.#source === undefined) return undefined
+    const { sink, health } = this.#run
+    const backlog = this.#source.backlog(this.positions)
+    const log = this.#source.unreadableLog
+    const nowMs = this.#deps.clock.nowMs()
+    this.#unreadableSinceMs = log === undefined ? undefined : (this.#unreadableSinceMs ?? nowMs)
+    const forMs = Math.round(nowMs - (this.#unreadableSinceMs ?? nowMs))
+    const status = { sink: this.#sink.name, target: sink.name, ...backlog, ...health.status() }
+    if (log === undefined || status.failure !== undefined) return status
+    return { ...status, failure: { problem: `the log ${log} cannot be read`, forMs } }
+  }
+
+  /** Never rejects: a full disk neither repeats a line nor delays the next one. */
+  async #save(position: string): Promise<void> {
+    try {
+      await savePosition(positionPath(this.#files, this.#sink.name), position)
+      this.#canSave = true
+    } catch (failure) {
+      if (this.#canSave) this.#deps.log.warn({ reason: messageOf(failure) }, CANNOT_SAVE)
+      this.#canSave = false
+    }
+    this.positions = parsePositions(position) // only now may the lines be deleted
+  }
+}
+
+export function positionPath(files: LogFiles, sink: string): string {
+  return join(files.directory, `${sink}.position`)
+}

@@ -1,0 +1,24 @@
+import type { Journal, JournalRecord } from '../../../base/journal/index.ts'
+import type { LogRecord } from '../record.ts'
+import type { LogLine } from '../sink.ts'
+
+/** A line of the agent's own log. */
+export type OwnLine = Required<LogLine>
+
+export interface OwnLog {
+  /** Reports the printed lines, without the copies of services' output. @returns a function that ends this */
+  readonly onOwnLine?: ((listener: (line: OwnLine) => void) => () => void) | undefined
+}
+
+/** The fields of a record that depend on its text. */
+export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { readonly atMs?: number }
+
+/** The things that only a running node knows about its logs. */
+export interface HostLogs {
+  readonly node: string
+  readonly journal: Pick<Journal, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
+  /** Interprets a stored line, as `muster logs` does. @returns undefined for a line that is not shipped */
+  readonly contentOf: (log: string, text: string) => Content | undefined
+  /** Returns the sentence for a record of the history. */
+  readonly sentenceOf: (event: JournalRecord) => string
+}

@@ -1,0 +1,104 @@
+/** Makes records of stored lines and of the journal. */
+import type { JournalRecord } from '../../../base/journal/index.ts'
+import { ACCESS_LOG, serviceOf } from '../drivers/logs.ts'
+import type { LogRecord } from '../record.ts'
+import type { Content, HostLogs, OwnLine } from './host-logs.ts'
+import { AGENT_LOG, HISTORY } from './positions.ts'
+
+const WARNING = 4
+/** With three bytes for each character, a line still fits into `LINE_BYTES_MAX`. */
+const OWN_CHARACTERS_MAX = 5_000
+
+/** Makes the records of one generation of one log. */
+export class Records {
+  /** True if the log can have stack traces. */
+  readonly isOfService: boolean
+  readonly #host: HostLogs
+  readonly #log: string
+  readonly #idPrefix: string
+  readonly #origin: Pick<LogRecord, 'dataset' | 'service' | 'instance'>
+
+  constructor(host: HostLogs, log: string, generation: string) {
+    this.#host = host
+    this.#log = log
+    this.#idPrefix = `${host.node}/${log}/${generation}/`
+    this.#origin = originOf(log)
+    this.isOfService = this.#origin.dataset === 'service'
+  }
+
+  /** Returns undefined for a line that is not shipped, such as an empty one. */
+  ofLine(offset: number, storedAtMs: number, stored: string): LogRecord | undefined {
+    const content = stored === '' ? undefined : this.#contentOf(stored)
+    if (content === undefined) return undefined
+    const { dataset, service, instance } = this.#origin
+    const { atMs = storedAtMs, text, severity, request } = content
+    const id = `${this.#idPrefix}${offset}`
+    const record = {
+      id,
+      host: this.#host.node,
+      dataset,
+      service,
+      instance,
+      offset,
+      atMs,
+      text,
+      request,
+    }
+    return severity === undefined ? record : { ...record, severity }
+  }
+
+  ofEvent(event: JournalRecord): LogRecord {
+    const shown = { ...event, at: new Date(event.at).toISOString() }
+    return {
+      ...this.#origin,
+      id: `${this.#idPrefix}${event.index}`,
+      host: this.#host.node,
+      offset: event.index,
+      atMs: event.at,
+      text: this.#host.sentenceOf(event),
+      event: { kind: event.kind, json: JSON.stringify(shown) },
+    }
+  }
+
+  /** Says that the bytes between two offsets were deleted. */
+  ofGap(from: number, to: number, atMs: number): LogRecord {
+    const lostBytes = to - from
+    const text = `${lostBytes} bytes of the log ${this.#log} were deleted before they were shipped`
+    return { ...this.#gap(`gap-${from}-${to}`, from, atMs, text), lostBytes }
+  }
+
+  /** Says that lines before `offset` may be missing. */
+  ofUnknownGap(offset: number, atMs: number): LogRecord {
+    const text = `the log ${this.#log} was emptied or shortened; lines that were not shipped by then are lost`
+    return this.#gap(`gap-${offset}`, offset, atMs, text)
+  }
+
+  #gap(name: string, offset: number, atMs: number, text: string): LogRecord {
+    const id = `${this.#idPrefix}${name}`
+    const host = this.#host.node
+    return { ...this.#origin, dataset: 'gap', id, host, offset, atMs, text, severity: WARNING }
+  }
+
+  #contentOf(text: string): Content | undefined {
+    return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.contentOf(this.#log, text)
+  }
+}
+
+function originOf(log: string): Pick<LogRecord, 'dataset' | 'service' | 'instance'> {
+  if (log === ACCESS_LOG) return { dataset: 'access', service: 'haproxy' }
+  if (log === AGENT_LOG) return { dataset: 'agent', service: 'muster' }
+  if (log === HISTORY) return { dataset: 'history', service: 'muster' }
+  const instance = serviceOf(log)
+  const [service = instance] = instance.split('.')
+  return { dataset: 'service', service, instance: instance === service ? undefined : instance }
+}
+
+/** Formats a line of the agent for its file. */
+export function formatOwnLine({ atMs, severity, text }: OwnLine): string {
+  return `${Math.round(atMs)} ${severity} ${text.slice(0, OWN_CHARACTERS_MAX).replaceAll('\n', ' ')}\n`
+}
+
+function parseOwnLine(line: string): Content {
+  const [, atMs, severity, text] = /^(\d{1,15}) ([0-7]) (.*)$/s.exec(line) ?? []
+  return text === undefined ? { text: line } : { atMs: Number(atMs), severity: Number(severity), text }
+}

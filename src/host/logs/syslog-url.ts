@@ -1,0 +1,36 @@
+import { parseHostPort } from '../../base/tools/index.ts'
+
+export interface SyslogServer {
+  readonly host: string
+  readonly port: number
+  readonly usesRelp: boolean
+  readonly usesTls: boolean
+}
+
+const SCHEMES = new Map([
+  ['relp', { port: 2514, usesRelp: true, usesTls: false }],
+  ['relp+tls', { port: 2514, usesRelp: true, usesTls: true }],
+  ['tcp', { port: 514, usesRelp: false, usesTls: false }],
+  ['tls', { port: 6514, usesRelp: false, usesTls: true }],
+])
+
+/** Reads the URL of `log.ship.syslog`. @returns undefined if it is none */
+export function parseSyslogUrl(url: string): SyslogServer | undefined {
+  const [, name = '', authority = ''] = /^([a-z+]+):\/\/([^/?#]+)\/?$/.exec(url) ?? []
+  const scheme = SCHEMES.get(name)
+  const address = scheme && parseHostPort(authority, scheme.port)
+  return scheme && address && address.port !== 0 ? { ...scheme, ...address } : undefined
+}
+
+/** Checks `log.ship.syslog`. All its keys but `url` are about TLS. @returns the end of a sentence about that setting */
+export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
+  if (url.startsWith('udp://'))
+    return 'cannot use udp://, because UDP loses lines without a sign; use relp:// or tcp://'
+  const server = parseSyslogUrl(url)
+  if (server === undefined)
+    return 'takes relp://, relp+tls://, tcp:// or tls://, then a host and a port'
+  const [key] = Object.keys(tls)
+  if (key !== undefined && !server.usesTls)
+    return `has ${key}, but its URL has no TLS; use relp+tls:// or tls://`
+  return undefined
+}

@@ -1,0 +1,73 @@
+import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { hasCode, type Log, messageOf } from '../../../../base/tools/index.ts'
+import { type DockerClient, LogDecoder, type LogFrame } from '../../../../base/docker/index.ts'
+
+/**
+ * Appends the output of a container to the service's log, where `LogTail` reads it. After a restart of the
+ * agent or the engine, continues after the last line that is there.
+ */
+export class ContainerLog {
+  readonly #engine: DockerClient
+  readonly #path: string
+  /** The file with the engine's time of the last line that was appended. */
+  readonly #timePath: string
+  readonly #log: Log
+  #hasFailed = false
+
+  constructor(engine: DockerClient, path: string, timePath: string, log: Log) {
+    this.#engine = engine
+    this.#path = path
+    this.#timePath = timePath
+    this.#log = log
+  }
+
+  /** Forgets the time of the last line, because a new container begins. */
+  begin(): void {
+    writeFileSync(this.#timePath, '', { mode: 0o600 })
+  }
+
+  /**
+   * Reads the output until it ends: with the container, or with the engine. Lines that cannot be written are lost, as
+   * those of a process. Otherwise, nobody would see the end of a container while the disk is full.
+   * @throws EngineError, EngineUnreachableError
+   */
+  async follow(id: string, signal: AbortSignal): Promise<void> {
+    const last = this.#lastTime()
+    const query = { follow: 1, stdout: 1, stderr: 1, timestamps: 1, since: sinceOf(last) }
+    const options = { query, timeoutMs: 0, signal }
+    const answer = await this.#engine.stream('GET', `/containers/${id}/logs`, options)
+    const decoder = new LogDecoder()
+    // The engine also sends lines that are there already.
+    for await (const chunk of answer as AsyncIterable<Buffer>)
+      this.#append(decoder.push(chunk).filter(({ at }) => at > last))
+  }
+
+  #append(frames: readonly LogFrame[]): void {
+    const newest = frames.at(-1)
+    if (newest === undefined) return
+    try {
+      appendFileSync(this.#path, Buffer.concat(frames.map(({ bytes }) => bytes)), { mode: 0o600 })
+      writeFileSync(this.#timePath, newest.at)
+      this.#hasFailed = false
+    } catch (failure) {
+      const fields = { path: this.#path, error: messageOf(failure) }
+      if (!this.#hasFailed)
+        this.#log.warn(fields, 'cannot write the log of a service; its lines are lost')
+      this.#hasFailed = true
+    }
+  }
+
+  #lastTime(): string {
+    try {
+      return readFileSync(this.#timePath, 'latin1')
+    } catch (failure) {
+      if (hasCode(failure, 'ENOENT')) return ''
+      throw failure
+    }
+  }
+}
+
+/** Returns the second in which a line was written. Podman does not understand parts of a second. */
+function sinceOf(time: string): number | undefined {
+  return time === '' ? undefined : Math.floor(Date.parse(time) / 1000)
+}

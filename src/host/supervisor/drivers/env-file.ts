@@ -1,0 +1,72 @@
+import { spawnSync } from 'node:child_process'
+import { readFileSync, statSync } from 'node:fs'
+import {
+  commandAs,
+  findAccount,
+  foreignEntriesOf,
+  isRoot,
+  messageOf,
+  parseEnvFile,
+  type PathEntry,
+  systemProgram,
+} from '../../../base/tools/index.ts'
+import type { ServiceSpec } from '../spec.ts'
+
+/** The kernel takes about 2 MiB of variables. */
+const BYTES_MAX = 2 ** 20
+/** The application's user can stop the reader by a signal, and the agent waits meanwhile. */
+const READ_MS_MAX = 3_000
+const NOBODY = 65_534
+
+/**
+ * Reads a file of `env_file`. If somebody besides root can change its path, it may be a link to root's
+ * secrets. Then it is read with the rights of `user`, or else with those of that somebody.
+ * @throws an error with a sentence, or the system's error
+ */
+export function readEnvFile(path: string, user: string | undefined): string {
+  const stats = statSync(path)
+  if (!stats.isFile()) throw new Error('it is not a regular file')
+  if (stats.size > BYTES_MAX) throw new Error('it is larger than 1 MiB')
+  const foreign = isRoot() ? foreignEntriesOf(path) : []
+  const [first] = foreign
+  if (first === undefined) return readFileSync(path, 'utf8')
+  const owned = foreign.find(({ uid }) => uid !== 0)
+  const account = user === undefined ? ownerOf(owned ?? first) : findAccount(user)
+  if (account === undefined) throw new Error(`there is no user ${user}`)
+  const [file, ...args] = [...commandAs(account), systemProgram('dd'), `if=${path}`]
+  const { status, stdout, stderr, error } = spawnSync(
+    file,
+    [...args, 'iflag=nonblock', 'status=none'], // meanwhile, the file may have become a pipe
+    { env: {}, encoding: 'utf8', maxBuffer: BYTES_MAX, timeout: READ_MS_MAX, killSignal: 'SIGKILL' },
+  )
+  if (status === 0 && error === undefined) return stdout
+  const reason = error?.message ?? stderr.trim().split(': ').at(-1)
+  throw new Error(
+    `${reason} for user ${account.name}. Muster reads it as this user, because not only root can change ${first.path}. ` +
+      'Let the user read the file, or move it to /etc/muster',
+  )
+}
+
+/** An entry of root that others can change gives only the rights of its group. */
+function ownerOf({ uid, gid, sharedWith }: PathEntry) {
+  if (uid !== 0)
+    return findAccount(String(uid)) ?? { name: String(uid), uid, gid: NOBODY, groups: [NOBODY] }
+  const group = sharedWith === 'group' ? gid : NOBODY
+  return { name: 'nobody', uid: NOBODY, gid: group, groups: [group] }
+}
+
+/** Reads the files of a service's `env_file`. @throws an error that names the file */
+export function readEnvFiles(
+  { env_file = [], user, image }: Pick<ServiceSpec, 'env_file' | 'user' | 'image'>,
+  world = { readEnvFile },
+): NonNullable<ServiceSpec['envFiles']> {
+  return env_file.map(path => {
+    try {
+      // The user of a container is no user of this host.
+      const text = world.readEnvFile(path, image === undefined ? user : undefined)
+      return { path, variables: parseEnvFile(text) }
+    } catch (cause) {
+      throw new Error(`cannot read ${path}: ${messageOf(cause)}`, { cause })
+    }
+  })
+}

@@ -1,0 +1,114 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, openSync } from 'node:fs'
+import {
+  canChange,
+  type Clock,
+  type FileLock,
+  findAccount,
+  foreignEntriesOf,
+  identify,
+  lockHolders,
+  messageOf,
+  signalGroup,
+  signalProcess,
+  type Timer,
+  waitForLock,
+} from '../../../../base/tools/index.ts'
+import { pathsOfRootStep } from '../../command-paths.ts'
+import { LaunchError } from '../../errors.ts'
+import { type BeforeStep, type ServiceSpec, stepSpecOf } from '../../spec.ts'
+import { commandFor } from './command.ts'
+import type { ServicePaths } from './launch.ts'
+
+/** The time from SIGTERM to SIGKILL, for a step that must end. */
+const KILL_MS = 5_000
+
+/**
+ * Runs the steps of `before`, one after the other. Their output goes to the service's log.
+ * @param signal ends the step that runs
+ * @throws LaunchError. Then no step runs any more
+ */
+export async function runBefore(
+  spec: ServiceSpec,
+  paths: ServicePaths,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<void> {
+  for (const [index, step] of (spec.before ?? []).entries()) {
+    const problem = await problemOf(spec, step, paths, clock, signal).catch(
+      (failure: unknown) => `cannot start: ${messageOf(failure)}`,
+    )
+    if (signal.aborted) throw new LaunchError('it was stopped before it started')
+    if (problem !== undefined) throw new LaunchError(`step ${index + 1} of \`before\` ${problem}`)
+  }
+}
+
+/** Runs one step. @returns undefined if the start may go on */
+async function problemOf(
+  spec: ServiceSpec,
+  step: BeforeStep,
+  paths: ServicePaths,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  const { file, args, options } = commandFor(stepSpecOf(spec, step))
+  const lock = await lockAfterLastStep(paths.stepLock, step, clock, signal)
+  using _ = { [Symbol.dispose]: () => lock.release({ remove: true }) }
+  signal.throwIfAborted()
+  const danger = dangerOf(spec, step)
+  if (danger !== undefined) return danger
+  const log = openSync(paths.log, 'a', 0o600)
+  using _log = { [Symbol.dispose]: () => closeSync(log) }
+  const child = spawn(file, args, { ...options, stdio: ['ignore', log, log, lock.fd] })
+  const identity = child.pid === undefined ? undefined : identify(child.pid)
+  let killTimer: Timer | undefined
+  const end = () => {
+    if (identity === undefined || killTimer !== undefined) return
+    signalGroup(identity, 'SIGTERM')
+    killTimer = clock.after(KILL_MS, () => void signalGroup(identity, 'SIGKILL'))
+  }
+  const timer = clock.after(step.timeout, end)
+  signal.addEventListener('abort', end, { once: true })
+  try {
+    const [status, killedBy] = (await once(child, 'exit')) as [number | null, string | null]
+    if (killTimer !== undefined)
+      return `was stopped after ${step.timeout / 1000} s. If it needs more time, raise its \`timeout\``
+    if (status === 0 || step.may_fail) return undefined
+    return status === null ? `was killed by ${killedBy}` : `failed with exit status ${status}`
+  } catch (failure) {
+    if (step.may_fail) return undefined // also if its program is missing
+    throw failure
+  } finally {
+    timer.cancel()
+    killTimer?.cancel()
+    signal.removeEventListener('abort', end)
+    if (identity !== undefined) signalGroup(identity, 'SIGKILL') // what it has left in the background
+  }
+}
+
+/** The configuration was checked when it was loaded. But an earlier step may have given a directory to the user. */
+function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): string | undefined {
+  const account = as_root && user !== undefined ? findAccount(user) : undefined
+  if (account === undefined || account.uid === 0) return undefined
+  const entry = pathsOfRootStep(command)
+    .flatMap(foreignEntriesOf)
+    .find(foreign => canChange(account, foreign))
+  return (
+    entry &&
+    `was not run: user ${user} can change ${entry.path}, and so could become root. Remove \`as_root\` from this step`
+  )
+}
+
+/** A step of a killed agent may still run. Two migrations must not run at once, so it gets its time. */
+async function lockAfterLastStep(
+  path: string,
+  { timeout }: BeforeStep,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<FileLock> {
+  const lock = await waitForLock(path, timeout, clock, signal)
+  if (lock !== undefined) return lock
+  for (const holder of lockHolders(path).map(identify)) if (holder) signalProcess(holder, 'SIGKILL')
+  throw new Error('a step that an earlier agent had started did not end, and was killed')
+}

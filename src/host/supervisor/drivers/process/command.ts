@@ -1,0 +1,79 @@
+import { statSync } from 'node:fs'
+import { commandAs, findAccount, systemProgram } from '../../../../base/tools/index.ts'
+import { LaunchError } from '../../errors.ts'
+import { argvOf, type ServiceSpec, variablesOf } from '../../spec.ts'
+
+/** The arguments of `spawn`. */
+export interface Command {
+  readonly file: string
+  readonly args: readonly string[]
+  /** Undefined if the command runs as the agent's user. */
+  readonly uid?: number
+  readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
+}
+
+/** The output is a file. Python would keep its lines in a buffer, and lose them at the stop. */
+const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
+/** Enters the directory in the first argument, and runs the others. */
+const IN_DIRECTORY = ['/bin/sh', '-c', 'cd -P -- "$1" && shift && exec "$@"', 'muster']
+/** `env` would take a program with `=` in its path for a variable. */
+const AS_PROGRAM = ['/bin/sh', '-c', 'exec "$0" "$@"']
+/** Node resets all signals in a child. A signal that a shell ignores stays ignored after `exec`. */
+const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] as const
+
+/**
+ * Returns what starts a service's command in a new session, with its user, variables and directory.
+ *
+ * With a `user`, the rights are dropped first. Only then come the directory, the variables and the search
+ * for the program, because the application can often change all three (docs/decisions/0018).
+ * @throws LaunchError if there is no such user or directory
+ */
+export function commandFor(spec: ServiceSpec): Command {
+  const { user, cwd, port } = spec
+  if (cwd !== undefined && isMissing(cwd))
+    throw new LaunchError(`the directory ${cwd} is missing. Make it, or change \`cwd\``)
+  const argv = spec.ignore_sigpipe ? ([...WITHOUT_SIGPIPE, ...argvOf(spec)] as const) : argvOf(spec)
+  const own = { ...(port !== undefined && { PORT: String(port) }), ...variablesOf(spec) }
+  if (user === undefined) {
+    const [file, ...args] = argv
+    const env = { ...DEFAULT_VARIABLES, ...process.env, ...own }
+    return { file, args, options: { detached: true, env, ...(cwd !== undefined && { cwd }) } }
+  }
+  const account = findAccount(user)
+  if (account === undefined) throw new LaunchError(`there is no user ${user}`)
+  const { name, home } = account
+  const variables = {
+    ...DEFAULT_VARIABLES,
+    ...process.env,
+    HOME: home,
+    USER: name,
+    LOGNAME: name,
+    ...own,
+  }
+  // Under these names, a variable means nothing to root's programs. `env -S` unpacks them, so that no
+  // value is on a command line.
+  const packed = Object.entries(variables).map(([key, value], index) => [
+    `V${index}`,
+    `${key}=${value}`,
+  ])
+  const unpack = ['-i', '--', ...packed.map(([key]) => `\${${key}}`)].join(' ')
+  const [file, ...args] = [
+    ...commandAs(account, { noNewPrivileges: spec.no_new_privileges ?? true }),
+    ...(cwd === undefined ? [] : [...IN_DIRECTORY, cwd]),
+    systemProgram('env'),
+    '-S',
+    unpack,
+    ...(argv[0].includes('=') ? AS_PROGRAM : []),
+    ...argv,
+  ]
+  return { file, args, uid: account.uid, options: { detached: true, env: Object.fromEntries(packed) } }
+}
+
+/** False if the agent may not look. The service's user may have more rights there, as on NFS. */
+function isMissing(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false }) === undefined
+  } catch {
+    return false
+  }
+}

@@ -1,0 +1,73 @@
+import { closeSync, constants, openSync } from 'node:fs'
+import { Socket } from 'node:net'
+import { type Clock, isAlive, type ProcessIdentity, type Timer } from '../../../../base/tools/index.ts'
+
+/** Pause between checks of /proc. One check takes 16 µs. */
+const POLL_MS = 100
+/** After the FIFO has closed, /proc can still show the process for some milliseconds. */
+const FAST_POLL_MS = 1
+const FAST_POLLS = 20
+
+/**
+ * Reports the death of a process that an earlier agent on this host started. The process has a
+ * FIFO open, which closes when the process dies. A child of the process can keep the FIFO
+ * open, so this class also polls /proc.
+ */
+export class DeathWatch {
+  readonly #identity: ProcessIdentity
+  readonly #clock: Clock
+  readonly #onDeath: () => void
+  #socket: Socket | undefined
+  #timer: Timer | undefined
+  #fastPollsLeft = 0
+
+  constructor(identity: ProcessIdentity, fifoPath: string, clock: Clock, onDeath: () => void) {
+    this.#identity = identity
+    this.#clock = clock
+    this.#onDeath = onDeath
+    this.#listen(fifoPath)
+    this.#timer = clock.after(0, () => this.#poll()) // the process may be dead already
+  }
+
+  close(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#socket?.destroy()
+    this.#socket = undefined
+  }
+
+  #listen(fifoPath: string): void {
+    let fd: number
+    try {
+      fd = openSync(fifoPath, constants.O_RDONLY | constants.O_NONBLOCK)
+    } catch {
+      return // the FIFO was deleted; polling still works
+    }
+    try {
+      this.#socket = new Socket({ fd, readable: true, writable: false })
+    } catch {
+      closeSync(fd) // the file is not a FIFO
+      return
+    }
+    this.#socket.on('error', () => this.#socket?.destroy())
+    this.#socket.on('close', () => this.#pollFast())
+    this.#socket.resume()
+  }
+
+  #pollFast(): void {
+    if (this.#timer === undefined) return // `close` was called
+    this.#fastPollsLeft = FAST_POLLS
+    this.#poll()
+  }
+
+  #poll(): void {
+    this.#timer?.cancel()
+    if (!isAlive(this.#identity)) {
+      this.close()
+      return this.#onDeath()
+    }
+    const isFast = this.#fastPollsLeft > 0
+    if (isFast) this.#fastPollsLeft--
+    this.#timer = this.#clock.after(isFast ? FAST_POLL_MS : POLL_MS, () => this.#poll())
+  }
+}

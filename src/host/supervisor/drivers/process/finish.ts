@@ -1,0 +1,48 @@
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, openSync } from 'node:fs'
+import { constants } from 'node:os'
+import { type Clock, identify, signalGroup } from '../../../../base/tools/index.ts'
+import type { ServiceReason } from '../../reason.ts'
+import type { ServiceSpec } from '../../spec.ts'
+import { commandFor } from './command.ts'
+
+/**
+ * Runs the command `finish` of a service that has ended. Its output goes to the service's log.
+ * @param signal kills it
+ * @returns its exit status, or null if a signal ended it
+ * @throws the system's error if it cannot start
+ */
+export async function runFinish(
+  spec: ServiceSpec,
+  { command, timeout }: NonNullable<ServiceSpec['finish']>,
+  reason: ServiceReason,
+  logPath: string,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<number | null> {
+  const argv = [...command, ...statusOf(reason), spec.name]
+  const { file, args, options } = commandFor({ ...spec, command: argv })
+  const log = openSync(logPath, 'a', 0o600)
+  try {
+    const child = spawn(file, args, { ...options, stdio: ['ignore', log, log] })
+    const identity = child.pid === undefined ? undefined : identify(child.pid)
+    const kill = () => void (identity && signalGroup(identity, 'SIGKILL'))
+    const timer = clock.after(timeout, kill)
+    signal.addEventListener('abort', kill, { once: true })
+    const [status] = (await once(child, 'exit').finally(() => timer.cancel())) as [number | null]
+    return status
+  } finally {
+    closeSync(log)
+  }
+}
+
+/** The first two arguments, as S6 gives them. */
+function statusOf(reason: ServiceReason): [string, string] {
+  if (reason.code === 'killed') {
+    const signals: Readonly<Record<string, number>> = constants.signals
+    return ['256', String(signals[reason.signal])]
+  }
+  // Only the agent that started a process gets its status. An unknown end counts as a failure.
+  return [String((reason.code === 'exited' ? reason.status : undefined) ?? 1), '0']
+}

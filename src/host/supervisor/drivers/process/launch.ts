@@ -1,0 +1,158 @@
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import {
+  closeSync,
+  existsSync,
+  fchownSync,
+  lstatSync,
+  openSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { promisify } from 'node:util'
+import {
+  bootId,
+  type Clock,
+  type FileLock,
+  hasCode,
+  isRoot,
+  lockHolders,
+  messageOf,
+  type ProcessIdentity,
+  readProcess,
+  readRegularFile,
+  waitForLock,
+} from '../../../../base/tools/index.ts'
+import { needsStatus } from '../../ends.ts'
+import { LaunchError } from '../../errors.ts'
+import { argvOf, type ServiceSpec } from '../../spec.ts'
+import { commandFor } from './command.ts'
+import { shimCommand, startUnderShim } from './shim.ts'
+
+export interface ServicePaths {
+  readonly record: string
+  readonly lock: string
+  /** Locked while a step of `before` runs. */
+  readonly stepLock: string
+  /** See `EndFile`. */
+  readonly end: string
+  readonly log: string
+  readonly fifo: string
+  /** The file behind the file descriptor `ready.fd`. */
+  readonly ready: string
+  /** The file into which a shim writes the exit status. */
+  readonly status: string
+  /** The engine's time of the last line from a container. Written before a container starts. */
+  readonly engineTime: string
+}
+
+interface Launched {
+  /** The shim, or else the process itself. */
+  readonly child: ChildProcess
+  readonly identity: ProcessIdentity
+  readonly shim?: ProcessIdentity
+}
+
+/** Maximum wait for the lock. Killed children of the last run may still hold it. */
+const LOCK_WAIT_MS = 1000
+const SCRIPT_BYTES_MAX = 2 ** 20
+
+const runCommand = promisify(execFile)
+
+/**
+ * Starts a process in its own session and process group. The process has three files open:
+ * - the log file gets the output. The standard output can have a log of its own.
+ * - the FIFO closes when the process dies, so any agent notices the death.
+ * - the lock file stays locked while the process runs, so no agent starts a second process.
+ * @throws LaunchError. Then no new process runs
+ */
+export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Clock): Promise<Launched> {
+  const opened: number[] = []
+  const open = (path: string, flags: string) => {
+    const fd = openSync(path, flags, 0o600)
+    opened.push(fd)
+    return fd
+  }
+  try {
+    const { file, args, options, uid } = commandFor(spec)
+    const hasShim = needsStatus(spec.restart)
+    // A shell before the script would only say "not found". A name without a slash is looked up in PATH.
+    const isBehindShell = (hasShim || spec.ignore_sigpipe === true) && argvOf(spec)[0].includes('/')
+    const problem = isBehindShell ? await interpreterProblem(spec) : undefined
+    if (problem !== undefined) throw new Error(problem)
+    await makeFifo(paths.fifo)
+    using lock = await takeLock(paths.lock, clock)
+    const log = open(paths.log, 'a')
+    // nginx and PHP open /dev/stderr by its name, which needs rights on the file. Its directory stays closed.
+    if (uid !== undefined && isRoot()) fchownSync(log, uid, -1)
+    const stdout = open(stdoutPath(spec, paths), 'a')
+    // HAProxy clears O_APPEND, and would write over the oldest lines. A written byte puts it at the end.
+    if (spec.stdoutLog !== undefined) writeSync(stdout, '\n')
+    const fifo = open(paths.fifo, 'r+') // opening it only for writing would wait for a reader
+    if (hasShim) writeFileSync(paths.status, '', { mode: 0o600 })
+    const stdio: (number | 'ignore' | 'pipe')[] = [
+      'ignore',
+      stdout,
+      hasShim ? 'pipe' : log,
+      fifo,
+      lock.fd,
+    ]
+    const { fd } = spec.ready
+    while (fd !== undefined && stdio.length < fd) stdio.push('ignore')
+    // The FIFO and the lock can have any number.
+    if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
+    const [program = file, ...words] = [...(hasShim ? shimCommand(paths.status) : []), file, ...args]
+    const child = spawn(program, words, { ...options, stdio })
+    if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` has failed
+    const stat = readProcess(child.pid) // a process that has died is still a zombie here
+    if (stat === undefined) {
+      await once(child, 'exit') // after a LaunchError, no new process may run
+      throw new Error('cannot read its state in /proc')
+    }
+    const identity = { pid: stat.pid, startTime: stat.startTime, bootId: bootId() }
+    return hasShim
+      ? { child, identity: await startUnderShim(child), shim: identity }
+      : { child, identity }
+  } catch (cause) {
+    if (cause instanceof LaunchError) throw cause
+    const directory = spec.cwd === undefined ? '' : ` (in ${spec.cwd})`
+    const why = (hasCode(cause, 'ENOENT') && (await interpreterProblem(spec))) || messageOf(cause)
+    throw new LaunchError(`cannot start ${argvOf(spec)[0]}${directory}: ${why}`, { cause })
+  } finally {
+    for (const fd of opened) closeSync(fd) // the process has its own copies
+  }
+}
+
+/** The file for the standard output: the log, or a log of its own. */
+export function stdoutPath({ stdoutLog }: ServiceSpec, { log }: ServicePaths): string {
+  return stdoutLog === undefined ? log : join(dirname(log), `${stdoutLog.name}.log`)
+}
+
+/** The kernel says "no such file" also of a script that is there, if its first line names no program. */
+async function interpreterProblem(spec: ServiceSpec): Promise<string | undefined> {
+  if (spec.user !== undefined) return undefined // root does not read a user's file
+  const script = resolve(spec.cwd ?? '.', argvOf(spec)[0])
+  const text = await readRegularFile(script, SCRIPT_BYTES_MAX).catch(() => '')
+  const [, interpreter] = /^#![ \t]*([^ \t\n]{1,255})/.exec(text) ?? []
+  if (interpreter === undefined || existsSync(resolve(spec.cwd ?? '.', interpreter))) return undefined
+  return interpreter.endsWith('\r')
+    ? 'the script has the line ends of Windows. Convert it, for example with dos2unix'
+    : `its first line names ${interpreter}, which is missing`
+}
+
+async function makeFifo(path: string): Promise<void> {
+  if (lstatSync(path, { throwIfNoEntry: false })?.isFIFO() === true) return
+  rmSync(path, { force: true })
+  await runCommand('mkfifo', ['-m', '600', '--', path])
+}
+
+async function takeLock(path: string, clock: Clock): Promise<FileLock> {
+  const lock = await waitForLock(path, LOCK_WAIT_MS, clock)
+  if (lock !== undefined) return lock
+  const holders = lockHolders(path).join(', ') || 'a process of another user'
+  throw new LaunchError(
+    `the service already runs: ${holders} holds ${path}. End that process; the agent then starts the service`,
+  )
+}

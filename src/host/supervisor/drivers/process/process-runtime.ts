@@ -1,0 +1,325 @@
+import type { ChildProcess } from 'node:child_process'
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import {
+  bootId,
+  type Deps,
+  identify,
+  isAlive,
+  lockFile,
+  lockHolders,
+  messageOf,
+  type ProcessIdentity,
+  readProcess,
+  readRegularFile,
+  signalGroup,
+  signalProcess,
+  type Timer,
+} from '../../../../base/tools/index.ts'
+import { needsStatus } from '../../ends.ts'
+import { StateDirError } from '../../errors.ts'
+import type { ServiceReason } from '../../reason.ts'
+import type {
+  FoundInstance,
+  Instance,
+  RecordedState,
+  Runtime,
+  RuntimeDeps,
+  RuntimeEvents,
+} from '../../runtime.ts'
+import type { Owner, ServiceSpec } from '../../spec.ts'
+import { runBefore } from './before.ts'
+import { DeathWatch } from './death-watch.ts'
+import { runFinish } from './finish.ts'
+import { reasonFromShim, takeStatus } from './shim.ts'
+import { launch, type ServicePaths, stdoutPath } from './launch.ts'
+import { LogTail } from '../../../logs/index.ts'
+import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
+import { StopSignal } from './stop-signal.ts'
+
+/** FIFOs get the same limit as the unix sockets, which are in the same directory. */
+const PATH_BYTES_MAX = 96
+const CHILDREN_POLL_MS = 50
+const READY_BYTES_MAX = 2 ** 20
+const END = '.ended'
+const ENGINE_TIME = '.log.engine-time'
+
+/**
+ * Runs one service as a process that survives the agent. The next agent finds the process by
+ * its record, or by the lock file that the process has locked (docs/decisions/0002).
+ */
+export class ProcessRuntime implements Runtime {
+  missedEnd: ServiceReason | undefined
+  readonly #spec: ServiceSpec
+  readonly #paths: ServicePaths
+  readonly #deps: Deps
+  readonly #events: RuntimeEvents
+  readonly #recordFile: RecordFile
+  readonly #tail: LogTail
+  readonly #stdoutTail: LogTail | undefined
+  #process: ProcessRecord | undefined
+  /** Set only if this agent started the process. */
+  #child: ChildProcess | undefined
+  #watch: DeathWatch | undefined
+  /** The last signal that told the process to stop. Then it may end before its children. */
+  #stopSignal: StopSignal | undefined
+  #childrenTimer: Timer | undefined
+  /** True from the end of a process until its last children are killed. */
+  #mayHaveLeftovers = false
+  #isReleased = false
+
+  constructor(spec: ServiceSpec, paths: ServicePaths, deps: RuntimeDeps, events: RuntimeEvents) {
+    this.#spec = spec
+    this.#paths = paths
+    this.#deps = deps
+    this.#events = events
+    this.#recordFile = new RecordFile(paths.record, deps)
+    this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
+    if (spec.stdoutLog === undefined) return
+    const { maxBytes } = spec.stdoutLog
+    this.#stdoutTail = new LogTail(stdoutPath(spec, paths), maxBytes, deps)
+  }
+
+  async find(): Promise<FoundInstance | undefined> {
+    const record = this.#recordFile.read()
+    if (record !== undefined && (isAlive(record) || isAlive(record.shim ?? record)))
+      return this.#adopt(record)
+    if (record !== undefined)
+      this.#deps.log.info({ pid: record.pid }, 'a service ended while no agent ran')
+    const holder = await this.#lockHolder()
+    if (holder !== undefined) return this.#adopt(holder)
+    this.missedEnd = record && this.#missedEndOf(record)
+    // The recorded process is dead, but its children may still use the service's port.
+    if (record !== undefined) signalGroup(record, 'SIGKILL')
+    const { runningPid } = this.#spec
+    const identity = runningPid === undefined ? undefined : identify(runningPid)
+    if (identity === undefined) return undefined
+    return this.#adopt({ ...recordOf(this.#spec, identity), ready: true })
+  }
+
+  async start(spec: ServiceSpec, signal: AbortSignal): Promise<Instance> {
+    this.#tail.finish() // an instance that ended while no agent ran may have left half a line
+    this.#killLeftovers()
+    if (spec.before !== undefined)
+      await runBefore(spec, this.#paths, this.#deps.clock, signal).finally(() => this.#tail.finish())
+    const { child, identity, shim } = await launch(spec, this.#paths, this.#deps.clock)
+    this.#child = child
+    this.#stopSignal = undefined
+    this.#process = { ...recordOf(spec, identity), shim }
+    child.once('exit', (status, signal) => {
+      if (shim !== undefined) this.#onShimEnd(identity, status ?? undefined)
+      else if (signal === null) this.#onExit({ code: 'exited', status: status ?? undefined })
+      else this.#onExit({ code: 'killed', signal })
+    })
+    return toInstance(identity)
+  }
+
+  async readyProblem(): Promise<string | undefined> {
+    let text = ''
+    try {
+      text = await readRegularFile(this.#paths.ready, READY_BYTES_MAX)
+    } catch {
+      // somebody has deleted the file, or the service has filled it
+    }
+    const problem = `nothing was written to file descriptor ${this.#spec.ready.fd}`
+    return text.includes('\n') ? undefined : problem
+  }
+
+  signal(signal: NodeJS.Signals, to: 'main' | 'all'): boolean {
+    if (this.#process === undefined) return false
+    // The next agent must not take the status after a stop for the end of a job.
+    if (this.#process.shim !== undefined) takeStatus(this.#paths.status)
+    this.#stopSignal = new StopSignal(this.#process, signal, to)
+    return this.#stopSignal.send()
+  }
+
+  async finish(
+    spec: ServiceSpec,
+    reason: ServiceReason,
+    signal: AbortSignal,
+  ): Promise<number | undefined> {
+    const { finish } = spec
+    if (finish === undefined || signal.aborted) return undefined
+    const { clock, log } = this.#deps
+    try {
+      const status = await runFinish(spec, finish, reason, this.#paths.log, clock, signal)
+      if (status === null) log.warn({ timeoutMs: finish.timeout }, 'the command finish was killed')
+      return status ?? undefined
+    } catch (failure) {
+      log.warn({ error: messageOf(failure) }, 'cannot run the command finish of a service')
+      return undefined
+    }
+  }
+
+  saveRecord({ wasReady, mustRestart }: RecordedState): void {
+    if (this.#process === undefined) return
+    this.#recordFile.save({ ...this.#process, ready: wasReady, mustRestart })
+  }
+
+  async release({ remove }: { readonly remove: boolean }): Promise<void> {
+    this.#isReleased = true
+    this.#watch?.close()
+    this.#childrenTimer?.cancel()
+    this.#child?.removeAllListeners('exit').unref()
+    await this.#recordFile.close()
+    this.#tail.close() // the log stays for `muster logs`
+    this.#stdoutTail?.finish() // it is not watched, so its last lines have no time yet
+    this.#stdoutTail?.close()
+    this.#killLeftovers()
+    if (!remove) return
+    const { record, fifo, ready, status, lock } = this.#paths
+    for (const path of [record, fifo, ready, status, lock]) rmSync(path, { force: true })
+  }
+
+  /** Finds the main process if the previous agent was killed before it saved the record. */
+  async #lockHolder(): Promise<ProcessRecord | undefined> {
+    using lock = await lockFile(this.#paths.lock)
+    if (lock !== undefined) return undefined // the lock was free, so no process runs
+    const leaders = lockHolders(this.#paths.lock)
+      .flatMap(pid => readProcess(pid) ?? [])
+      .filter(({ pid, session }) => session === pid)
+    const first = leaders.find(({ parent }) => leaders.every(({ pid }) => pid !== parent))
+    const child = leaders.find(({ parent }) => needsStatus(this.#spec.restart) && parent === first?.pid)
+    const [main, shim] = [child ?? first, child && first].map(found => found && identify(found.pid))
+    return main && { ...recordOf(this.#spec, main), shim }
+  }
+
+  /** Returns how a process has ended while no agent ran, if its shim has noted that. */
+  #missedEndOf(record: ProcessRecord): ServiceReason | undefined {
+    const status = takeStatus(this.#paths.status)
+    const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
+    if (status === undefined || !isCurrent || outdatedSpecOf(this.#spec, record)) return undefined
+    return reasonFromShim(status, this.#spec)
+  }
+
+  #adopt(record: ProcessRecord): FoundInstance {
+    this.#deps.log.info({ pid: record.pid }, 'adopted a running service')
+    this.#process = record
+    if (record.shim === undefined) this.#watchWithoutStatus(record)
+    else {
+      const onDeath = () => this.#onShimEnd(record, undefined)
+      this.#watch = new DeathWatch(record.shim, this.#paths.fifo, this.#deps.clock, onDeath)
+    }
+    const outdatedSpec = outdatedSpecOf(this.#spec, record)
+    const { ready: wasReady, port, mustRestart = false } = record
+    return { instance: toInstance(record), wasReady, outdatedSpec, port, mustRestart }
+  }
+
+  /** Only the parent of a process gets its exit status. */
+  #watchWithoutStatus(identity: ProcessIdentity): void {
+    const onDeath = () => this.#onExit({ code: 'exited', status: undefined })
+    this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
+  }
+
+  /** @param shimStatus repeats the status of the process. Undefined if the shim was adopted or killed */
+  #onShimEnd(identity: ProcessIdentity, shimStatus: number | undefined): void {
+    const status = takeStatus(this.#paths.status) ?? shimStatus
+    if (isAlive(identity)) this.#watchWithoutStatus(identity)
+    else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
+  }
+
+  /** A shell or `npm start` dies of the stop signal. The application behind it gets the rest of `stop.timeout`. */
+  #onExit(reason: ServiceReason): void {
+    try {
+      if (!this.#isReleased && this.#stopSignal?.passOn(reason) === true) {
+        this.#childrenTimer = this.#deps.clock.after(CHILDREN_POLL_MS, () => this.#onExit(reason))
+        return
+      }
+    } catch {
+      // `#end` signals again, and logs the failure
+    }
+    this.#end(reason)
+  }
+
+  /** Kills the remaining children, because they may use the port. Then reports the end. */
+  #end(reason: ServiceReason): void {
+    const ended = this.#process
+    if (ended === undefined || this.#isReleased) return
+    this.#process = undefined
+    this.#child = undefined
+    // The balancer looks after HAProxy's processes itself.
+    this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
+    let cause = reason
+    try {
+      if (this.#stopSignal === undefined) cause = this.#withBackground(reason)
+      signalGroup(ended, 'SIGKILL')
+    } catch (failure) {
+      const fields = { pid: ended.pid, error: messageOf(failure) }
+      this.#deps.log.warn(fields, 'cannot kill the child processes of a service')
+    }
+    this.#recordFile.save(undefined)
+    this.#tail.finish()
+    this.#events.ended(cause)
+  }
+
+  /** Kills and names what the command left in the background. Such a command ends with status 0. */
+  #withBackground(reason: ServiceReason): ServiceReason {
+    if (reason.code !== 'exited' || reason.status !== 0) return reason
+    const background = this.#killLockHolders()
+    return background.length === 0 ? reason : { ...reason, background }
+  }
+
+  /**
+   * Kills children that have left the process group, as php-fpm does. They would go on serving the old
+   * version. The search reads all of /proc, so it comes after the report of the end.
+   */
+  #killLeftovers(): void {
+    if (!this.#mayHaveLeftovers) return
+    this.#mayHaveLeftovers = false
+    try {
+      this.#killLockHolders()
+    } catch (failure) {
+      this.#deps.log.warn({ error: messageOf(failure) }, 'cannot kill the child processes of a service')
+    }
+  }
+
+  /** Children inherit the lock. @returns their pids */
+  #killLockHolders(): number[] {
+    const pids = lockHolders(this.#paths.lock)
+    for (const identity of pids.map(identify))
+      if (identity !== undefined) signalProcess(identity, 'SIGKILL')
+    return pids
+  }
+}
+
+/**
+ * Maps the key of each service that has a record to its owner. The services may have ended.
+ * The owner is undefined if the record is damaged.
+ */
+export function recordedOwners(stateDir: string): Map<string, Owner | undefined> {
+  const files = readdirSync(stateDir)
+  const keysWith = (suffix: string) =>
+    files.filter(file => file.endsWith(suffix)).map(file => file.slice(0, -suffix.length))
+  const owners = new Map(
+    keysWith('.json').map(key => [key, readRecord(join(stateDir, `${key}.json`))?.owner]),
+  )
+  // A killed agent may have started a container, but not saved its record. A service that has ended has none.
+  for (const key of [...keysWith(ENGINE_TIME), ...keysWith(END)])
+    owners.set(key, owners.get(key) ?? 'configuration')
+  return owners
+}
+
+/** @throws StateDirError if a path is too long */
+export function pathsOf(key: string, stateDir: string, runDir: string): ServicePaths {
+  const fifo = join(runDir, `${key}.fifo`)
+  if (Buffer.byteLength(fifo) > PATH_BYTES_MAX)
+    throw new StateDirError(
+      `${fifo} is longer than ${PATH_BYTES_MAX} bytes; choose a shorter run directory`,
+    )
+  const stem = join(stateDir, key)
+  return {
+    record: `${stem}.json`,
+    lock: `${stem}.lock`,
+    stepLock: `${stem}.step-lock`,
+    end: `${stem}${END}`,
+    log: `${stem}.log`,
+    fifo,
+    ready: join(runDir, `${key}.ready`),
+    status: join(runDir, `${key}.status`),
+    engineTime: `${stem}${ENGINE_TIME}`,
+  }
+}
+
+function toInstance({ pid, startTime }: ProcessIdentity): Instance {
+  return { id: `${pid}-${startTime}`, pid }
+}

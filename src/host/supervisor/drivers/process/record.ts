@@ -1,0 +1,208 @@
+import { readFileSync, rmSync } from 'node:fs'
+import { constants } from 'node:os'
+import {
+  type Clock,
+  hasCode,
+  isAlive,
+  type Log,
+  messageOf,
+  type ProcessIdentity,
+  type Timer,
+  writeFileAtomic,
+} from '../../../../base/tools/index.ts'
+import {
+  endpointOf,
+  hashOf,
+  type Owner,
+  placeholderSpec,
+  type ServiceEndpoint,
+  type ServiceSpec,
+} from '../../spec.ts'
+import type { RuntimeDeps } from '../../runtime.ts'
+
+/** Describes a process to the next agent, which can be another version of Muster. */
+export interface ProcessRecord extends ProcessIdentity {
+  readonly version: 1
+  /** `RecordFile` adds this. */
+  readonly owner?: Owner | undefined
+  readonly specHash: string
+  readonly ready: boolean
+  /** How to stop the process if its service is no longer configured. */
+  readonly stopSignal: ServiceSpec['stop']['signal']
+  readonly stopTimeoutMs: number
+  readonly serves: ServiceEndpoint | null
+  /** The port that the instance got for `port: auto`. */
+  readonly port?: number | undefined
+  /** The port of a service with `register`, which may have no pool. */
+  readonly registeredPort?: number | undefined
+  /** True if an operator has asked for a new instance. */
+  readonly mustRestart?: boolean
+  /** The parent that keeps the exit status. */
+  readonly shim?: ProcessIdentity | undefined
+  /** The process is the main process of a container. */
+  readonly isContainer?: boolean
+  /** With this field and the next one, the next agent adopts a container also while the engine does not answer. */
+  readonly containerId?: string | undefined
+  readonly containerIp?: string | undefined
+}
+
+/** The pause before the next try after a failed write, for example on a full disk. */
+const RETRY_MS = 5_000
+
+/** The file from which the next agent learns about a running service. */
+export class RecordFile {
+  readonly #path: string
+  readonly #owner: Owner
+  readonly #clock: Clock
+  readonly #log: Log
+  #saving: Promise<void> = Promise.resolve()
+  #latest: ProcessRecord | undefined
+  #retry: Timer | undefined
+
+  constructor(path: string, { clock, log, owner }: Omit<RuntimeDeps, 'random'>) {
+    this.#owner = owner
+    this.#path = path
+    this.#clock = clock
+    this.#log = log
+  }
+
+  /** @returns undefined if there is no valid record */
+  read(): ProcessRecord | undefined {
+    try {
+      return parseRecord(readFileSync(this.#path, 'utf8'))
+    } catch (failure) {
+      if (!hasCode(failure, 'ENOENT'))
+        this.#log.warn(
+          { path: this.#path, error: messageOf(failure) },
+          'cannot read the record of a service',
+        )
+      return undefined
+    }
+  }
+
+  /**
+   * Writes the file in the background, and tries again until it can. If `record` is undefined, deletes
+   * the file.
+   */
+  save(record: ProcessRecord | undefined): void {
+    if (JSON.stringify(record) === JSON.stringify(this.#latest)) return
+    this.#latest = record
+    this.#saving = this.#saving.then(() => this.#write(record))
+  }
+
+  /** Waits for the current write, then stops trying again. */
+  async close(): Promise<void> {
+    await this.#saving
+    this.#retry?.cancel()
+  }
+
+  async #write(record: ProcessRecord | undefined): Promise<void> {
+    if (record !== this.#latest) return // the next write has a newer record
+    const isRetry = this.#retry !== undefined
+    this.#retry?.cancel()
+    this.#retry = undefined
+    try {
+      if (record === undefined) rmSync(this.#path, { force: true })
+      else await writeFileAtomic(this.#path, JSON.stringify({ ...record, owner: this.#owner }))
+    } catch (failure) {
+      const fields = { path: this.#path, error: messageOf(failure) }
+      if (!isRetry) this.#log.warn(fields, 'cannot write the record of a service; trying again')
+      this.#retry = this.#clock.after(RETRY_MS, () => {
+        this.#saving = this.#saving.then(() => this.#write(record))
+      })
+    }
+  }
+}
+
+/** Returns whether the recorded instance is a container. Undefined: it has ended, or there is no record. */
+export function isContainerRunning(path: string): boolean | undefined {
+  const record = readRecord(path)
+  return record !== undefined && isAlive(record) ? record.isContainer === true : undefined
+}
+
+/** @returns undefined if there is no valid record */
+export function readRecord(path: string): ProcessRecord | undefined {
+  try {
+    return parseRecord(readFileSync(path, 'utf8'))
+  } catch {
+    return undefined
+  }
+}
+
+export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessRecord {
+  const { signal: stopSignal, timeout: stopTimeoutMs } = spec.stop
+  const serves = endpointOf(spec) ?? null
+  return {
+    version: 1,
+    ...identity,
+    specHash: hashOf(spec),
+    ready: false,
+    stopSignal,
+    stopTimeoutMs,
+    serves,
+    port: spec.hasAutoPort ? spec.port : undefined,
+    registeredPort: spec.register && spec.port,
+  }
+}
+
+/**
+ * Returns undefined if the recorded process was started with `spec`. Otherwise returns the
+ * specification of the process, as far as the record contains it.
+ */
+export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
+  const { specHash, stopSignal, stopTimeoutMs, serves, port, registeredPort } = record
+  // The hash does not include the port.
+  const isSamePort = spec.hasAutoPort
+    ? port !== undefined
+    : serves?.port === endpointOf(spec)?.port && (registeredPort ?? spec.port) === spec.port
+  if (specHash === hashOf(spec) && isSamePort) return undefined
+  const placeholder = placeholderSpec(spec.name)
+  const stop = { ...placeholder.stop, signal: stopSignal, timeout: stopTimeoutMs }
+  return { ...placeholder, ...(registeredPort && { port: registeredPort }), ...serves, stop }
+}
+
+/** Checks the text of a record. @returns undefined if it is damaged */
+export function parseRecord(text: string): ProcessRecord | undefined {
+  let value: unknown
+  try {
+    value = JSON.parse(text)
+  } catch {
+    return undefined // for example, a power failure has cut the file
+  }
+  const record = (value ?? {}) as Record<keyof ProcessRecord, unknown>
+  const { version, pid, startTime, bootId, specHash, ready, stopSignal, stopTimeoutMs, serves } = record
+  const { owner, port, registeredPort, mustRestart, isContainer, containerId, containerIp } = record
+  if (version !== 1 || typeof pid !== 'number' || !Number.isSafeInteger(pid)) return undefined
+  if (pid < 2) return undefined // `signalGroup` calls kill(-pid), and kill(-1) signals all processes
+  if (typeof startTime !== 'string' || typeof bootId !== 'string') return undefined
+  if (typeof specHash !== 'string' || !isSignal(stopSignal)) return undefined
+  if (typeof stopTimeoutMs !== 'number' || !(stopTimeoutMs >= 0)) return undefined
+  const checked = { version, pid, startTime, bootId, specHash, stopSignal, stopTimeoutMs } as const
+  return {
+    ...checked,
+    owner: typeof owner === 'string' ? owner : undefined,
+    ready: ready === true,
+    serves: isEndpoint(serves) ? serves : null,
+    port: typeof port === 'number' ? port : undefined,
+    registeredPort: typeof registeredPort === 'number' ? registeredPort : undefined,
+    mustRestart: mustRestart === true,
+    shim: isIdentity(record.shim) ? record.shim : undefined,
+    isContainer: isContainer === true,
+    containerId: typeof containerId === 'string' ? containerId : undefined,
+    containerIp: typeof containerIp === 'string' ? containerIp : undefined,
+  }
+}
+
+function isIdentity(value: unknown): value is ProcessIdentity {
+  const { pid, startTime, bootId } = (value ?? {}) as Record<keyof ProcessIdentity, unknown>
+  return Number.isSafeInteger(pid) && typeof startTime === 'string' && typeof bootId === 'string'
+}
+
+function isEndpoint(value: unknown): value is ServiceEndpoint {
+  const { pool, port, weight } = (value ?? {}) as Record<keyof ServiceEndpoint, unknown>
+  return typeof pool === 'string' && typeof port === 'number' && typeof weight === 'number'
+}
+
+function isSignal(name: unknown): name is ServiceSpec['stop']['signal'] {
+  return typeof name === 'string' && Object.hasOwn(constants.signals, name)
+}

@@ -1,0 +1,83 @@
+import { readFileSync } from 'node:fs'
+import { constants } from 'node:os'
+import {
+  groupMembers,
+  type ProcessIdentity,
+  type ProcessStat,
+  readProc,
+  signalGroup,
+  signalProcess,
+} from '../../../../base/tools/index.ts'
+import type { ServiceReason } from '../../reason.ts'
+
+const SHELL = /^([^\0]*\/)?(a|ba|da|k|mk|z)?sh\0/
+
+/**
+ * Brings a stop signal to the program of a service, also behind a shell or `npm start`. No process gets
+ * it twice from here. Workers do not get it while their master lives, because the master ends them in its own way.
+ */
+export class StopSignal {
+  readonly #main: ProcessIdentity
+  readonly #signal: NodeJS.Signals
+  readonly #isForAll: boolean
+  readonly #isBehindShell: boolean
+  readonly #signalled = new Set<number>()
+
+  constructor(main: ProcessIdentity, signal: NodeJS.Signals, to: 'main' | 'all') {
+    this.#main = main
+    this.#signal = signal
+    this.#isForAll = to === 'all'
+    this.#isBehindShell = isShell(main.pid)
+  }
+
+  /** @returns false if the service does not run */
+  send(): boolean {
+    if (this.#isForAll) return signalGroup(this.#main, this.#signal)
+    const members = this.#isBehindShell ? groupMembers(this.#main.pid) : []
+    const programs = this.#behind(this.#main.pid, members)
+    // The shell comes first. Else it would go on with its next command.
+    if (!signalProcess(this.#main, this.#signal)) return false
+    for (const program of programs) this.#sendOnce(program)
+    return true
+  }
+
+  /**
+   * After the end of the main process: signals the processes that have lost their parent.
+   * @returns true while processes should get more time
+   */
+  passOn(end: ServiceReason): boolean {
+    const hasHandledIt = end.code === 'exited' && end.status !== undefined && end.status < 128
+    if (this.#signal === 'SIGKILL' || (hasHandledIt && !this.#isBehindShell && !this.#isForAll))
+      return false
+    const members = groupMembers(this.#main.pid)
+    if (members.some(({ pid }) => pid === this.#main.pid)) return false // another process has the pid now
+    const orphans = members.filter(({ parent }) => !members.some(({ pid }) => pid === parent))
+    for (const orphan of this.#isForAll ? [] : orphans)
+      for (const member of [orphan, ...this.#behind(orphan.pid, members)]) this.#sendOnce(member)
+    return members.length > 0
+  }
+
+  /** Returns the children of a shell that will not pass the signal on, and so on downwards. */
+  #behind(pid: number, members: readonly ProcessStat[]): ProcessStat[] {
+    // A shell catches SIGINT without a `trap`, and waits: from a terminal, its child would have got it, too.
+    if (!isShell(pid) || (this.#signal !== 'SIGINT' && catches(pid, this.#signal))) return []
+    const children = members.filter(({ parent }) => parent === pid)
+    return children.flatMap(child => [child, ...this.#behind(child.pid, members)])
+  }
+
+  #sendOnce({ pid, startTime }: ProcessStat): void {
+    if (this.#signalled.has(pid)) return
+    this.#signalled.add(pid)
+    signalProcess({ pid, startTime, bootId: this.#main.bootId }, this.#signal)
+  }
+}
+
+function isShell(pid: number): boolean {
+  return SHELL.test(readProc('', () => readFileSync(`/proc/${pid}/cmdline`, 'utf8')))
+}
+
+function catches(pid: number, signal: NodeJS.Signals): boolean {
+  const status = readProc('', () => readFileSync(`/proc/${pid}/status`, 'utf8'))
+  const mask = BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(status)?.[1] ?? 0}`)
+  return ((mask >> BigInt(constants.signals[signal] - 1)) & 1n) === 1n
+}

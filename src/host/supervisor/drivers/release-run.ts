@@ -1,0 +1,123 @@
+import { type Deps, deferred, messageOf, type Timer } from '../../../base/tools/index.ts'
+import { describeFailure } from '../failure.ts'
+import { LastOutput } from '../last-output.ts'
+import type { ReleaseEnd, ServiceReason } from '../reason.ts'
+import type { Runtime, RuntimeEvents } from '../runtime.ts'
+import type { ServiceSpec } from '../spec.ts'
+
+interface ReleaseDeps extends Pick<Deps, 'clock' | 'log'> {
+  readonly createRuntime: (events: RuntimeEvents) => Runtime
+}
+
+const TIMEOUT_MS = 600_000
+
+/**
+ * One run of a service's command `release`. Like a service, it survives a killed agent: a migration
+ * that is cut in the middle is worse than one whose result nobody sees.
+ */
+export class ReleaseRun {
+  /** Resolves when the command has ended, and its files are removed. Never rejects. */
+  readonly ended: Promise<ReleaseEnd>
+  readonly #spec: ServiceSpec
+  readonly #deps: ReleaseDeps
+  readonly #runtime: Runtime
+  readonly #output = new LastOutput()
+  readonly #exit = deferred<ServiceReason>()
+  readonly #startAbort = new AbortController()
+  readonly #started: Promise<void>
+  #lineCount = 0
+  #timer: Timer | undefined
+  #stopCause: ReleaseEnd | undefined
+  #closing: Promise<void> | undefined
+
+  /**
+   * @param spec from `releaseSpecOf`
+   * @param how `adopt`: only watches the command that an earlier agent has started
+   */
+  constructor(spec: ServiceSpec, how: 'start' | 'adopt', deps: ReleaseDeps) {
+    this.#spec = spec
+    this.#deps = deps
+    this.#runtime = deps.createRuntime({
+      ending: () => undefined,
+      ended: reason => this.#exit.resolve(reason),
+      output: line => {
+        this.#output.add(line)
+        this.#lineCount++
+      },
+    })
+    const timeoutMs = spec.release_timeout ?? TIMEOUT_MS
+    this.#timer = deps.clock.after(timeoutMs, () => this.stop({ code: 'release-timeout', timeoutMs }))
+    this.#started = this.#start(how)
+    this.ended = this.#untilEnded()
+  }
+
+  get isRunning(): boolean {
+    return this.#closing === undefined
+  }
+
+  /** Returns the lines after the first `count`, as far as they are still in memory, and the number of all. */
+  outputAfter(count: number): { readonly lines: readonly string[]; readonly count: number } {
+    const { lines } = this.#output
+    const first = Math.max(0, lines.length - (this.#lineCount - count))
+    return { lines: lines.slice(first), count: this.#lineCount }
+  }
+
+  /** Sends the service's stop signal, and kills the command after `killAfterMs`. */
+  stop(cause: ReleaseEnd = { code: 'release-stopped' }, killAfterMs = this.#spec.stop.timeout): void {
+    if (!this.isRunning) return
+    this.#stopCause ??= cause
+    this.#startAbort.abort()
+    this.#timer?.cancel()
+    // The command is often a shell, whose children do the work. A container takes signals only as a whole.
+    const to = this.#spec.image === undefined ? 'all' : 'main'
+    void this.#signal(this.#spec.stop.signal, to)
+    this.#timer = this.#deps.clock.after(killAfterMs, () => void this.#signal('SIGKILL', 'all'))
+  }
+
+  /** Ends the watch. The command keeps running for the next agent. */
+  async detach(): Promise<void> {
+    this.#startAbort.abort()
+    await this.#started
+    await this.#close({ remove: false })
+  }
+
+  async #start(how: 'start' | 'adopt'): Promise<void> {
+    try {
+      if (how === 'start') await this.#runtime.start(this.#spec, this.#startAbort.signal)
+      else if ((await this.#runtime.find()) === undefined)
+        this.#exit.resolve({ code: 'exited', status: undefined })
+      this.#runtime.saveRecord({ wasReady: false, mustRestart: false })
+    } catch (failure) {
+      this.#exit.resolve({ code: 'not-started', words: messageOf(failure) })
+    }
+  }
+
+  async #untilEnded(): Promise<ReleaseEnd> {
+    const reason = await this.#exit.promise
+    await this.#close({ remove: true })
+    if (this.#stopCause !== undefined) return this.#stopCause
+    if (reason.code === 'exited' && reason.status === 0 && reason.background === undefined)
+      return { code: 'release-done' }
+    return describeFailure(reason, this.#output.lines).reason
+  }
+
+  #close(options: { readonly remove: boolean }): Promise<void> {
+    this.#timer?.cancel()
+    this.#closing ??= this.#runtime.release(options).catch((failure: unknown) => {
+      this.#deps.log.warn(
+        { reason: messageOf(failure) },
+        'cannot remove the files of the command release',
+      )
+    })
+    return this.#closing
+  }
+
+  async #signal(signal: NodeJS.Signals, to: 'main' | 'all'): Promise<void> {
+    await this.#started
+    try {
+      this.#runtime.signal(signal, to)
+    } catch (failure) {
+      this.#deps.log.warn({ signal, reason: messageOf(failure) }, 'cannot signal the command release')
+    }
+  }
+}

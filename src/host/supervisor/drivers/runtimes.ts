@@ -1,0 +1,74 @@
+import { accessSync, constants, existsSync, mkdirSync } from 'node:fs'
+import { HOST_REPLICAS_MAX, messageOf } from '../../../base/tools/index.ts'
+import { DockerClient } from '../../../base/docker/index.ts'
+import { StateDirError } from '../errors.ts'
+import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
+import { RELEASE_SUFFIX, replicaName, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
+import { ContainerRuntime } from './container/container-runtime.ts'
+import type { ServicePaths } from './process/launch.ts'
+import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
+import { isContainerRunning } from './process/record.ts'
+
+export interface SupervisorConfig {
+  /** Directory for records, locks and logs. The next agent must use the same directory. */
+  readonly stateDir: string
+  /** Directory for the services' FIFOs. */
+  readonly runDir: string
+  /** The socket of the container engine. Default `/var/run/docker.sock`. */
+  readonly dockerSocket?: string
+}
+
+/** Chooses the runtime of each instance, and knows its files. */
+export class Runtimes {
+  readonly engine: DockerClient
+  readonly #config: SupervisorConfig
+
+  constructor(config: SupervisorConfig) {
+    this.#config = config
+    this.engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
+  }
+
+  /** @param isWanted false if `spec` may say nothing about what runs */
+  create(
+    key: string,
+    spec: ServiceSpec,
+    isWanted: boolean,
+    deps: RuntimeDeps,
+    events: RuntimeEvents,
+  ): Runtime {
+    const paths = this.pathsOf(key)
+    // What runs may have been started with another configuration.
+    const isContainer =
+      isContainerRunning(paths.record) ??
+      (spec.image !== undefined || (!isWanted && existsSync(paths.engineTime)))
+    return isContainer
+      ? new ContainerRuntime(key, spec, paths, this.engine, deps, events)
+      : new ProcessRuntime(spec, paths, deps, events)
+  }
+
+  pathsOf(name: string): ServicePaths {
+    return pathsOf(name, this.#config.stateDir, this.#config.runDir)
+  }
+
+  /** @throws StateDirError if the name of a service makes a path too long */
+  assertPathsValid(services: readonly ServiceSpec[]): void {
+    for (const { name, release, scale } of services) {
+      this.pathsOf(release === undefined ? name : `${name}${RELEASE_SUFFIX}`)
+      if (scale !== undefined) this.pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}${SECOND_SUFFIX}`)
+    }
+  }
+}
+
+/** @throws StateDirError */
+export function makeDirectories(config: SupervisorConfig): void {
+  for (const path of [config.stateDir, config.runDir]) {
+    try {
+      mkdirSync(path, { recursive: true, mode: 0o700 })
+      accessSync(path, constants.R_OK | constants.W_OK | constants.X_OK)
+    } catch (cause) {
+      const advice =
+        'No service was started. Give this user access to the directory, or choose another one'
+      throw new StateDirError(`cannot write to ${path}: ${messageOf(cause)}. ${advice}`, { cause })
+    }
+  }
+}

@@ -1,0 +1,489 @@
+import {
+  type Deps,
+  freePort,
+  listeningPorts,
+  messageOf,
+  type ProbeTarget,
+  type Timer,
+} from '../../../base/tools/index.ts'
+import { adoptedSpecOf } from '../adoption.ts'
+import { isFinal, mayEnd } from '../ends.ts'
+import { LaunchError } from '../errors.ts'
+import { linesAround } from '../failure.ts'
+import { LastOutput } from '../last-output.ts'
+import { StopTimes, type Urgency } from '../grace-period.ts'
+import { MemoryTrend } from '../memory-trend.ts'
+import { ProbeExplainer, readinessTargetOf } from '../probe-rules.ts'
+import type { CheckLimit, ServiceReason } from '../reason.ts'
+import {
+  isBroken,
+  isRunaway,
+  type MemoryUse,
+  repeatedUseOf,
+  type ReplaceCause,
+} from '../replacement.ts'
+import type { Instance, Runtime, RuntimeEvents } from '../runtime.ts'
+import { ServiceCore, type ServiceEffect, type ServiceState } from '../service-core.ts'
+import { endpointOf, type Owner, saysWhenReady, type ServiceSpec } from '../spec.ts'
+import { logNewState } from '../state-log.ts'
+import type { Drainer, ServiceStatus } from '../status.ts'
+import { type Difference, differenceFrom, type ManagedService } from '../steps.ts'
+import type { EndFile } from './end-file.ts'
+import { checkReadiness, untilPortIsFree } from './readiness.ts'
+
+interface ServiceDeps extends Deps {
+  readonly createRuntime: (events: RuntimeEvents) => Runtime
+  readonly endFile: EndFile
+  /** The newest specification, or undefined if the service is no longer wanted. */
+  readonly wantedSpec: () => ServiceSpec | undefined
+  readonly onChange: (status: ServiceStatus) => void
+  readonly onOutput: (line: string) => void
+}
+
+/** If `finish` ends with this status, the service is not restarted. The number is S6's. */
+const GIVE_UP_STATUS = 125
+
+/** Runs one service: performs the effects of `ServiceCore`, and reports the results to it. */
+export class Service implements ManagedService {
+  readonly key: string
+  /**
+   * Resolves when the instance that an earlier agent left running is adopted, or none was
+   * found.
+   */
+  readonly adopting: Promise<void>
+  readonly owner: Owner
+  spec: ServiceSpec
+  hasNewConfig: boolean
+  mustRestart = false
+  replaceCause: ReplaceCause | undefined
+  replaced: ReplaceCause | undefined
+  deferredSpec: ServiceSpec | undefined
+  isSurplus = false
+  successorProblem: string | undefined
+  wasReady = false
+  /** True during adoption and removal. The supervisor takes no steps for a busy service. */
+  isBusy = true
+  /** Resolves when the last start has succeeded or failed. */
+  spawning: Promise<void> = Promise.resolve()
+  /** Resolves when the command `finish` of the last instance has ended. */
+  #finishing: Promise<void> = Promise.resolve()
+  #finishAbort = new AbortController()
+  #startAbort = new AbortController()
+  readonly #deps: ServiceDeps
+  readonly #runtime: Runtime
+  readonly #output = new LastOutput()
+  #core: ServiceCore
+  #instance: Instance | undefined
+  #isAdopted = false
+  #drainer: Drainer | undefined
+  /** Defined while the service waits for its turn to stop. An abort ends the wait. */
+  #turn: AbortController | undefined
+  readonly #stopTimes = new StopTimes()
+  #probeAbort = new AbortController()
+  readonly #explainer = new ProbeExplainer(listeningPorts)
+  #checkLimit: CheckLimit | undefined
+  #memory: MemoryTrend | undefined
+  #tooLarge: MemoryUse | undefined
+  /** The output before the stop signal. What follows is about the signal, and explains no failure. */
+  #linesBeforeSignal: readonly string[] | undefined
+  #drainAbort = new AbortController()
+  readonly #queue: ServiceEffect[] = []
+  #isApplying = false
+  /** The supervision has ended, but the process may still run. */
+  #isReleased = false
+  #isReleasing = false
+  #since: number
+  #lastReport = ''
+  #lastState: ServiceState = 'stopped'
+  #timer: Timer | undefined
+
+  constructor(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean, deps: ServiceDeps) {
+    this.key = key
+    this.owner = owner
+    this.spec = spec
+    this.hasNewConfig = hasNewConfig
+    this.#deps = deps
+    this.#core = new ServiceCore(spec, deps.random)
+    this.#since = deps.clock.wallMs()
+    this.#runtime = deps.createRuntime({
+      ending: () => this.#onEnding(),
+      ended: reason => this.#onEnd(reason),
+      output: line => this.#onOutput(line),
+    })
+    this.adopting = this.#adopt()
+  }
+
+  get state(): ServiceState {
+    return this.#core.state
+  }
+
+  get status(): ServiceStatus {
+    const { state, reason, restarts, failure, failures } = this.#core
+    const { owner, spec, isSurplus } = this
+    const instance = this.#instance
+    return {
+      key: this.key,
+      name: spec.name,
+      owner,
+      state,
+      instance,
+      pid: instance?.pid,
+      since: this.#since,
+      reason,
+      restarts,
+      failures,
+      isSurplus,
+      gracePeriod: this.#stopTimes.gracePeriod,
+      isUnasked: this.#stopTimes.isUnasked,
+      adopted: this.#isAdopted,
+      wasReady: this.wasReady,
+      difference: this.#difference,
+      replaceCause: this.replaceCause,
+      replaced: this.replaced,
+      tooLarge:
+        state === 'ready' ? (this.#tooLarge ?? repeatedUseOf(this.replaced, this.ageMs)) : undefined,
+      spec,
+      endpoint: endpointOf(spec),
+      successorProblem: this.successorProblem,
+      lastLines: linesAround(this.#output.lines),
+      failure,
+      hasRelease: this.#deps.wantedSpec()?.release !== undefined,
+      checkLimit: this.#checkLimit,
+    }
+  }
+
+  get #difference(): Difference | undefined {
+    return differenceFrom(this.#deps.wantedSpec(), this)
+  }
+
+  /** True if the service has ended with success. Then a stop and a start of the agent do not repeat it. */
+  get #isDone(): boolean {
+    return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
+  }
+
+  /** The time since the last change of `state`. */
+  get ageMs(): number {
+    return Math.max(0, this.#deps.clock.wallMs() - this.#since)
+  }
+
+  get isWaitingForTurn(): boolean {
+    return this.#turn !== undefined
+  }
+
+  /** Makes the supervisor replace the instance. A second call ends the wait for its turn. */
+  restart(): void {
+    this.#turn?.abort()
+    this.hurry()
+    this.mustRestart = true
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** The readiness probe of the running instance. Undefined without one. */
+  get readinessTarget(): ProbeTarget | undefined {
+    return this.#instance && readinessTargetOf(this.spec, this.#instance)
+  }
+
+  /** Makes the supervisor replace the instance, because it is not well. */
+  replace(cause: ReplaceCause): void {
+    if (isBroken(cause)) this.#turn?.abort()
+    this.hurry()
+    this.replaceCause = cause
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** Takes a sample of the memory. The grace period of a stop ends at the limit. @returns true if a new instance should take its place */
+  addMemorySample(use: MemoryUse): boolean {
+    if (isRunaway(this.replaceCause, use)) {
+      this.replaceCause = { ...use, code: 'memory-limit', lastedMs: this.replaceCause.lastedMs }
+      this.stop(undefined, 0)
+      return false
+    }
+    if (this.state === 'stopping') {
+      if (use.bytes >= use.limitBytes) this.hurry()
+      return false
+    }
+    this.#memory ??= new MemoryTrend(this.#isAdopted)
+    const verdict = this.#memory.add({ atMs: this.#nowMs(), bytes: use.bytes }, use.limitBytes)
+    const wasTooLarge = this.#tooLarge !== undefined
+    this.#tooLarge = verdict === 'too-large' ? use : undefined
+    if (verdict === 'too-large' && !wasTooLarge)
+      this.#deps.log.error({ reason: { code: 'service-too-large', ...use } }, 'a service is not well')
+    return verdict === 'near-limit'
+  }
+
+  /** The ring has enough other replicas, so this one waits for no turn. */
+  markSurplus(urgency: Urgency): void {
+    const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
+    this.#stopTimes.markSurplus(urgency, mayWait)
+    this.isSurplus = true
+    this.#turn?.abort()
+  }
+
+  /** Lets the next stop wait for open requests, until `hurry`. */
+  allowLongDrain(): void {
+    this.#stopTimes.allowLongDrain()
+  }
+
+  /** Ends the grace period: limits the drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
+  hurry(): void {
+    if (!this.#stopTimes.hurry()) return
+    this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
+    this.#schedule()
+  }
+
+  /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
+  async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
+    this.#turn?.abort()
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
+      return
+    const turn = new AbortController()
+    this.#turn = turn
+    const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]
+    await drainer.waitForTurn(this.status, AbortSignal.any(signals))
+    if (this.#turn === turn) this.#turn = undefined
+  }
+
+  start(): void {
+    this.#finishAbort = new AbortController()
+    this.#apply(this.#core.start())
+  }
+
+  /** Reports once why a stopped service is not started yet. */
+  reportWait(reason: ServiceReason): void {
+    if (this.#core.reason?.code !== reason.code) this.#apply(this.#core.setWaitReason(reason))
+  }
+
+  /**
+   * Stops the service, after a drain if there is a `drainer`. A second call without one ends the
+   * drain. With a timeout of 0, it also kills the command `finish`.
+   */
+  stop(drainer?: Drainer, timeoutMs?: number): void {
+    if (this.#isDone) return
+    this.#turn?.abort()
+    this.#startAbort.abort()
+    if (timeoutMs === 0) this.#finishAbort.abort()
+    this.#drainer = drainer
+    const cause = this.replaceCause
+    const options = {
+      drain: drainer !== undefined,
+      timeoutMs,
+      ...this.#stopTimes.optionsFor(this.spec, cause),
+    }
+    this.#apply(this.#core.stop(this.#nowMs(), options, cause && { code: 'being-replaced', cause }))
+  }
+
+  /** Ends the supervision, but not the process. `remove` also deletes the service's files. */
+  async release(options: { readonly remove: boolean }): Promise<void> {
+    this.#isReleasing = true
+    this.#startAbort.abort()
+    // If a process is just starting, its record must be saved for the next agent.
+    await Promise.allSettled([this.adopting, this.spawning, this.#finishing])
+    this.#isReleased = true
+    this.#timer?.cancel()
+    this.#turn?.abort()
+    this.#probeAbort.abort()
+    this.#drainAbort.abort()
+    if (options.remove && !this.#isDone) this.#deps.endFile.save(this.spec, undefined)
+    await this.#runtime.release(options)
+  }
+
+  async #adopt(): Promise<void> {
+    const found = await this.#runtime.find()
+    if (found === undefined) return this.#adoptEnd()
+    const { instance, wasReady, outdatedSpec, port, mustRestart } = found
+    if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port }
+    this.mustRestart = mustRestart
+    const isOutdated = outdatedSpec !== undefined && this.spec.keepWhenChanged !== true
+    if (isOutdated) {
+      this.spec = adoptedSpecOf(outdatedSpec, this.#deps.wantedSpec())
+      this.#core = new ServiceCore(this.spec, this.#deps.random)
+    }
+    this.#instance = instance
+    this.#isAdopted = true
+    this.wasReady = wasReady
+    this.#apply(this.#core.adopted(this.#nowMs(), wasReady, isOutdated))
+  }
+
+  #adoptEnd(): void {
+    const { missedEnd } = this.#runtime
+    const end =
+      missedEnd !== undefined && isFinal(this.spec.restart, missedEnd)
+        ? { reason: missedEnd, at: this.#since }
+        : this.#deps.endFile.read(this.spec)
+    if (end === undefined) return
+    this.#isAdopted = true
+    this.#since = end.at
+    this.#lastState = 'ended'
+    this.#apply(this.#core.ended(end.reason))
+  }
+
+  /** With `never`, the end is noted while the service runs, because it may end while no agent runs. */
+  #noteEnd(): void {
+    const { spec, state } = this
+    if (!mayEnd(spec.restart)) return
+    const isLastRun =
+      spec.restart.when === 'never' && this.#instance !== undefined && state !== 'stopping'
+    const unknown = isLastRun ? ({ code: 'exited', status: undefined } as const) : undefined
+    const reason = state === 'ended' ? this.#core.reason : unknown
+    this.#deps.endFile.save(spec, reason && { reason, at: this.#since })
+  }
+
+  #apply(effects: readonly ServiceEffect[]): void {
+    this.#queue.push(...effects)
+    // If `#perform` has called `#apply`, the running loop also performs the new effects.
+    if (this.#isApplying || this.#isReleased) return
+    this.#isApplying = true
+    for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift())
+      this.#perform(next)
+    this.#isApplying = false
+    this.#schedule()
+  }
+
+  #perform(effect: ServiceEffect): void {
+    if (effect.kind === 'report') this.#report()
+    else if (effect.kind === 'spawn') this.spawning = this.#spawn()
+    else if (effect.kind === 'probe') void this.#probe(effect.timeoutMs)
+    else if (effect.kind === 'drain') void this.#runDrain()
+    else this.#sendStopSignal(effect.signal, effect.to)
+  }
+
+  #schedule(): void {
+    this.#timer?.cancel()
+    const dueMs = this.#core.nextTickMs()
+    if (dueMs === undefined || this.#isReleased) return
+    this.#timer = this.#deps.clock.after(dueMs - this.#nowMs(), () =>
+      this.#apply(this.#core.tick(this.#nowMs())),
+    )
+  }
+
+  async #spawn(): Promise<void> {
+    this.#isAdopted = false
+    this.#startAbort = new AbortController()
+    this.#output.clear()
+    this.#linesBeforeSignal = undefined
+    if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port: freePort(this.#deps.random) }
+    try {
+      await this.#finishing
+      if (this.state === 'quarantined') return
+      if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
+      await untilPortIsFree(this.spec, this.#deps.clock)
+      // After a crash or a boot, a registry that refuses must not keep the service down.
+      const spec = this.hasNewConfig ? this.spec : { ...this.spec, pull_policy: undefined }
+      this.#instance = await this.#runtime.start(spec, this.#startAbort.signal)
+      this.#apply(this.#core.spawned(this.#nowMs()))
+    } catch (failure) {
+      if (this.#isReleasing && this.state !== 'stopping') return // the next agent starts it
+      this.#apply(this.#core.spawnFailed(messageOf(failure), this.#nowMs(), this.#output.lines))
+    }
+  }
+
+  /** Takes the instance out of traffic. */
+  #onEnding(): void {
+    this.#instance = undefined
+    this.#probeAbort.abort()
+    this.#deps.onChange(this.status)
+  }
+
+  #onEnd(reason: ServiceReason): void {
+    this.#instance = undefined
+    this.wasReady = false
+    this.replaced = undefined
+    this.#memory = undefined
+    this.#tooLarge = undefined
+    this.#probeAbort.abort()
+    this.#probeAbort = new AbortController()
+    this.#drainAbort.abort()
+    // An outdated service must not be restarted. After `stop`, `exited` does not restart it.
+    if (this.#difference !== undefined) this.#apply(this.#core.stop(this.#nowMs()))
+    this.#apply(this.#core.exited(reason, this.#nowMs(), this.#linesBeforeSignal ?? this.#output.lines))
+    this.#finishing = this.#finish(reason)
+  }
+
+  async #finish(reason: ServiceReason): Promise<void> {
+    const status = await this.#runtime.finish(this.spec, reason, this.#finishAbort.signal)
+    if (status === GIVE_UP_STATUS) this.#apply(this.#core.giveUp())
+  }
+
+  async #probe(timeoutMs: number): Promise<void> {
+    if (saysWhenReady(this.spec)) {
+      const asked = this.#instance
+      const problem = await this.#runtime.readyProblem()
+      if (asked === this.#instance) this.#apply(this.#core.probed(problem, this.#nowMs()))
+      return
+    }
+    const target = this.readinessTarget
+    const instance = this.#instance
+    if (target === undefined || instance === undefined) return
+    const { signal } = this.#probeAbort
+    const result = await checkReadiness(target, { timeoutMs, clock: this.#deps.clock, signal })
+    if (instance !== this.#instance) return
+    const { limit } = result
+    this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
+    const { problem, advice } = this.#explainer.explain(result, target, instance.pid, this.#nowMs())
+    this.#apply(this.#core.probed(problem, this.#nowMs(), advice))
+  }
+
+  async #runDrain(): Promise<void> {
+    this.#drainAbort = new AbortController()
+    const { signal } = this.#drainAbort
+    try {
+      await this.#drainer?.drain(this.status, signal)
+    } catch (failure) {
+      const fields = { error: messageOf(failure) }
+      this.#deps.log.warn(fields, 'draining a service failed; stopping it without a drain')
+    }
+    if (!signal.aborted) this.#apply(this.#core.drained(this.#nowMs()))
+  }
+
+  #sendStopSignal(signal: NodeJS.Signals, to: 'main' | 'all'): void {
+    this.#drainAbort.abort()
+    if (this.#instance === undefined) return
+    this.#linesBeforeSignal ??= [...this.#output.lines]
+    const { pid } = this.#instance
+    const isTimeout = to === 'all' && signal === 'SIGKILL'
+    if (isTimeout) this.#deps.log.warn({ pid }, 'a service did not stop in time; killing it')
+    try {
+      this.#runtime.signal(signal, to)
+    } catch (failure) {
+      this.#deps.log.warn({ signal, error: messageOf(failure) }, 'cannot send a signal to a service')
+    }
+  }
+
+  #onOutput(line: string): void {
+    this.#output.add(line)
+    this.#deps.onOutput(line)
+  }
+
+  #report(): void {
+    const { state, reason } = this.#core
+    const report = JSON.stringify([state, this.#instance?.id, reason])
+    if (report === this.#lastReport) return
+    this.#lastReport = report
+    if (state === 'ready') this.wasReady = true
+    if (state !== this.#lastState) this.#onNewState(state)
+    this.#noteEnd()
+    this.#saveRecord()
+    this.#deps.onChange(this.status)
+  }
+
+  /** The next agent completes a replacement like a restart. */
+  #saveRecord(): void {
+    const mustRestart = this.mustRestart || this.replaceCause !== undefined
+    this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })
+  }
+
+  #onNewState(state: ServiceState): void {
+    this.#since = this.#deps.clock.wallMs()
+    this.#lastState = state
+    const { spec, hasNewConfig } = this
+    const facts = { name: spec.name, pid: this.#instance?.pid, hasNewConfig, nowMs: this.#nowMs() }
+    logNewState(this.#core, facts, this.#deps.log)
+    if (state === 'ready') this.hasNewConfig = false
+  }
+
+  #nowMs(): number {
+    return this.#deps.clock.nowMs()
+  }
+}

@@ -1,0 +1,698 @@
+import { setMaxListeners } from 'node:events'
+import { join } from 'node:path'
+import {
+  type Deps,
+  type FileLock,
+  Listeners,
+  messageOf,
+  sleep,
+  type Timer,
+  waitForLock,
+  probe,
+} from '../../../base/tools/index.ts'
+import { pullImage } from '../../../base/docker/index.ts'
+import { missingInstances, recordedKeysOf } from '../adoption.ts'
+import { AlreadySupervisedError } from '../errors.ts'
+import type { Urgency } from '../grace-period.ts'
+import { hasNewConfigAfter, mayDrainLong, mayReplace, ReplaceBackoff } from '../replace-policy.ts'
+import { lastedMsOf, type ReplaceCause } from '../replacement.ts'
+import type { RuntimeDeps } from '../runtime.ts'
+import {
+  type Owner,
+  placeholderSpec,
+  RELEASE_SUFFIX,
+  releaseSpecOf,
+  replicaNumber,
+  SECOND_SUFFIX,
+  type ServiceSpec,
+} from '../spec.ts'
+import type { Drainer, ServiceStatus } from '../status.ts'
+import { type Difference, nextSteps, type Step } from '../steps.ts'
+import { WantedServices } from '../wanted-services.ts'
+import { EndFile } from './end-file.ts'
+import {
+  deleteOldLogs,
+  logNames,
+  type LogPage,
+  type LogQuery,
+  readLogs,
+  serviceOf,
+} from '../../logs/index.ts'
+import { recordedOwners } from './process/process-runtime.ts'
+import { ReleaseRun } from './release-run.ts'
+import { makeDirectories, Runtimes, type SupervisorConfig } from './runtimes.ts'
+import { Service } from './service.ts'
+
+type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'>
+
+const CLEANUP_MS = 3_600_000
+const PULL_RETRY_MS = 5_000
+const NO_IMAGE = 'the old instance keeps running, because there is no image for a new one; trying again'
+/** Maximum wait for the containers that an earlier agent has started. */
+const ENGINE_MS_MAX = 5_000
+/** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
+const LEAK_TURN_MS = 60_000
+/** The time in which a process that does not hang answers its `ready` page. */
+const ANSWER_MS = 3_000
+/** Maximum wait for the previous agent, which may still be stopping. */
+const LOCK_WAIT_MS = 2000
+
+/**
+ * Creates the supervisor. The first call of `setServices` adopts and starts services.
+ * @throws StateDirError, AlreadySupervisedError
+ */
+export async function startSupervisor(
+  config: SupervisorConfig,
+  deps: SupervisorDeps,
+  signal?: AbortSignal,
+): Promise<Supervisor> {
+  const { stateDir } = config
+  makeDirectories(config)
+  const lockPath = join(stateDir, '.supervisor.lock') // no service name starts with a dot
+  const lock = await waitForLock(lockPath, LOCK_WAIT_MS, deps.clock, signal)
+  if (lock !== undefined) return new Supervisor(config, deps, lock)
+  const message = `another agent uses ${stateDir}; no service was started. Stop that agent first`
+  throw new AlreadySupervisedError(message)
+}
+
+interface StopOptions {
+  /** Default: the services of all owners. */
+  readonly owner?: Owner
+  /** Time from the stop signal to SIGKILL, instead of `stop.timeout`. 0 kills at once. */
+  readonly timeoutMs?: number
+  /** Default: no drain. */
+  readonly drainer?: Drainer | undefined
+  /** Maximum time that services in traffic wait for their turn to stop. Default 0. */
+  readonly turnMs?: number
+  /** Keeps the services running that an earlier agent started. */
+  readonly keepAdopted?: boolean
+}
+
+/**
+ * Runs the services of this host. After every change, compares the running services with the
+ * wanted ones, and takes the next steps. `stop` ends the supervisor and the services. `detach`
+ * ends only the supervisor.
+ */
+export class Supervisor implements AsyncDisposable {
+  readonly #config: SupervisorConfig
+  readonly #deps: SupervisorDeps
+  readonly #lock: FileLock
+  readonly #runtimes: Runtimes
+  readonly #wanted = new WantedServices()
+  /** Owners whose services must not start before the next call of `setServices`. */
+  readonly #stoppedOwners = new Set<Owner>()
+  /** The instances, by `Service.key`. */
+  readonly #services = new Map<string, Service>()
+  /** The commands `release` that run, by the name of their service. */
+  readonly #releases = new Map<string, ReleaseRun>()
+  readonly #changes: Listeners<ServiceStatus>
+  readonly #output: Listeners<{ readonly name: string; readonly owner: Owner; readonly line: string }>
+  readonly #configurations: Listeners
+  readonly #waiters = new Set<() => void>()
+  #drainer: Drainer | undefined
+  #isScheduled = false
+  /** New services have failed, so the outdated ones keep running. */
+  #isChangeBlocked = false
+  #closing: Promise<void> | undefined
+  #isClosed = false
+  #cleanup: Timer | undefined
+  /** Outdated services whose next instance has no image. The next try follows soon. */
+  readonly #withoutImage = new Set<Service>()
+  readonly #replaceBackoff = new ReplaceBackoff()
+  /** Aborted when this supervisor ends. */
+  readonly #ended = new AbortController()
+
+  constructor(config: SupervisorConfig, deps: SupervisorDeps, lock: FileLock) {
+    this.#config = config
+    this.#deps = deps
+    this.#lock = lock
+    setMaxListeners(0, this.#ended.signal) // each pull of an image listens to it
+    this.#runtimes = new Runtimes(config)
+    this.#changes = new Listeners('services', deps.log)
+    this.#configurations = new Listeners('configurations', deps.log)
+    this.#output = new Listeners('output', deps.log)
+    this.#scheduleCleanup()
+  }
+
+  services(): ServiceStatus[] {
+    return [...this.#services.values()].map(service => service.status)
+  }
+
+  /** Returns the last list of `setServices`. It has the template of a service with `scale`, not the replicas. */
+  wanted(owner: Owner): readonly ServiceSpec[] {
+    return this.#wanted.configured(owner)
+  }
+
+  /** @returns a function that removes the listener */
+  onChange(listener: (status: ServiceStatus) => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** Calls the listener after `setServices`, also if no instance changes. @returns a function that removes the listener */
+  onConfigured(listener: () => void): () => void {
+    return this.#configurations.add(listener)
+  }
+
+  /** @returns a function that removes the listener */
+  onOutput(owner: Owner, listener: (line: string, service: string) => void): () => void {
+    return this.#output.add(output => {
+      if (output.owner === owner) listener(output.line, output.name)
+    })
+  }
+
+  /** Reads what services have written, also earlier instances and services that are gone. */
+  readLogs(query: LogQuery): LogPage {
+    return readLogs(this.#config.stateDir, query)
+  }
+
+  /** Returns the names of all services that have a log. */
+  loggedServices(): string[] {
+    return [...new Set(logNames(this.#config.stateDir).map(serviceOf))]
+  }
+
+  /**
+   * Replaces the list of an owner's services. Adopts services that an earlier agent left
+   * running. Resolves when all new services have started or failed to start, but does not wait
+   * until they are ready. Output listeners that are added later can miss lines.
+   * @throws StateDirError. Then nothing has changed
+   */
+  async setServices(owner: Owner, configured: readonly ServiceSpec[]): Promise<void> {
+    this.assertPathsValid(configured)
+    if (this.#closing !== undefined) return
+    const isFirstCall = !this.#wanted.owners().includes(owner)
+    const keys = isFirstCall
+      ? recordedKeysOf(owner, configured, recordedOwners(this.#config.stateDir))
+      : []
+    const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
+    const running = this.#ownedBy(owner).flatMap(({ isSurplus, spec }) => (isSurplus ? [] : spec.name))
+    this.#wanted.set(owner, configured, running, recorded.map(serviceOf))
+    const wanted = this.#wanted.of(owner)
+    // New stop settings, limits and registries also apply to running services.
+    for (const { name, stop, scale, register } of wanted)
+      for (const service of this.#named(name)) service.spec = { ...service.spec, stop, scale, register }
+    this.#stoppedOwners.delete(owner)
+    this.#configurations.notify()
+    for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
+      this.#addRelease(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
+    const missing = missingInstances(wanted, recorded, name => this.#named(name).length > 0)
+    await this.#add(missing, owner, !isFirstCall)
+  }
+
+  /** Returns the instances of a configured service: `web`, `web.2` … A replica has two while it is replaced. */
+  replicasOf(service: string): ServiceStatus[] {
+    return this.#ownedBy('configuration')
+      .filter(({ spec }) => replicaNumber(service, spec.name) !== undefined)
+      .map(({ status }) => status)
+  }
+
+  /**
+   * Starts one more replica of a service with `scale`. It needs no registry if the engine has the image.
+   * @returns its name. Undefined if there is no such service, or the services have been stopped
+   */
+  addReplica(service: string): string | undefined {
+    if (this.#isEnding('configuration')) return undefined
+    const spec = this.#wanted.addReplica(service, name => this.#named(name).length > 0)
+    if (spec === undefined) return undefined
+    const { name } = spec
+    this.#add(new Map([[name, spec]]), 'configuration', false).catch((failure: unknown) =>
+      this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a replica'),
+    )
+    return name
+  }
+
+  /** Drains and stops a replica, without a wait for other services of this host. */
+  removeReplica(name: string, urgency: Urgency = 'urgent'): void {
+    this.#wanted.removeReplica(name)
+    for (const service of this.#named(name)) service.markSurplus(urgency)
+    this.#schedule()
+  }
+
+  /** Ends the grace periods of a service: limits its stops to `stop.drain` and `stop.timeout`. */
+  hurry(service: string): void {
+    for (const replica of this.#services.values())
+      if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
+  }
+
+  /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
+  hurryAbove(service: string, max: number): void {
+    const isOwn = (name: string) => replicaNumber(service, name) !== undefined
+    const room = Math.max(0, max - this.#wanted.replicaNames(service).length)
+    const lingering = [...this.#services.values()]
+      .filter(
+        ({ spec, isSurplus, status }) =>
+          isOwn(spec.name) && isSurplus && status.gracePeriod?.aborted === false,
+      )
+      .sort((a, b) => b.status.since - a.status.since)
+    for (const replica of lingering.slice(room)) replica.hurry()
+  }
+
+  /**
+   * If the configuration gains or loses a service with `scale`, removed services keep running until this
+   * call. Their successors may start on other hosts, which the supervisor does not see.
+   */
+  allowRemoving(): void {
+    if (this.#wanted.keepsRemoved) this.#schedule()
+    this.#wanted.keepsRemoved = false
+  }
+
+  /** Gets a service's image, unless the engine has it. @throws EngineError, EngineUnreachableError */
+  async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
+    if (image !== undefined)
+      await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
+  }
+
+  /** @throws StateDirError if the name of a service makes a path too long */
+  assertPathsValid(services: readonly ServiceSpec[]): void {
+    this.#runtimes.assertPathsValid(services)
+  }
+
+  /** Returns the services that `setServices` would change. */
+  preview(owner: Owner, next: readonly ServiceSpec[]): { name: string; change: 'new' | Difference }[] {
+    return this.#wanted.preview(owner, next)
+  }
+
+  /**
+   * Sets how to drain services. Until then, outdated services that get traffic are not
+   * stopped.
+   */
+  setDrainer(drainer: Drainer): void {
+    this.#drainer = drainer
+    this.#schedule()
+  }
+
+  /**
+   * Replaces the running instance of a service, as after a change of its configuration. If it
+   * already waits for its turn to stop, it no longer waits.
+   */
+  restart(name: string): void {
+    for (const service of this.#named(name)) service.restart()
+  }
+
+  /**
+   * Replaces a ready instance that is not well, in the same steps as `restart`. The successor is what a
+   * crash would start. `mayReplace` decides whether that happens now.
+   * @returns false if nothing is done now. The caller may ask again
+   */
+  replace(instanceId: string, cause: ReplaceCause): boolean {
+    const service = this.#withInstance(instanceId)
+    if (service === undefined || this.#isEnding(service.owner)) return false
+    const all = [...this.#services.values()]
+    if (!mayReplace(service, cause, all, this.#replaceBackoff, this.#deps.clock.nowMs())) return false
+    const { name, pid } = service.status
+    const reason = { code: 'being-replaced', cause }
+    this.#deps.log.warn({ service: name, pid, reason }, 'a service is not well')
+    service.replace(cause)
+    return true
+  }
+
+  /** True if the instance answers its page `ready.http`, or else `/`, now, with any status. An open port is no answer. */
+  async answersReadyProbe(instanceId: string): Promise<boolean> {
+    const target = this.#withInstance(instanceId)?.readinessTarget
+    if (target === undefined) return false
+    const options = { timeoutMs: ANSWER_MS, clock: this.#deps.clock, signal: this.#ended.signal }
+    return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
+  }
+
+  /**
+   * Lets an instance keep running with its old settings, until a restart or the next change.
+   * Call it directly after `setServices`, without a wait.
+   */
+  deferChange(name: string): void {
+    for (const service of this.#named(name))
+      service.deferredSpec = this.#wanted.find(service.owner, name)
+  }
+
+  /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
+  reportMemory(instanceId: string, bytes: number): void {
+    const service = this.#withInstance(instanceId)
+    const limitBytes = service?.spec.mem_limit
+    if (limitBytes !== undefined && service?.addMemorySample({ bytes, limitBytes }) === true)
+      this.replace(instanceId, {
+        code: 'memory-limit',
+        bytes,
+        limitBytes,
+        lastedMs: lastedMsOf(service.replaced, service.ageMs),
+      })
+  }
+
+  /**
+   * Starts the command `release` of a service. Its output goes into the service's log.
+   * @returns undefined if that command still runs, or if the supervisor is ending
+   * @throws StateDirError
+   */
+  runRelease(spec: ServiceSpec): ReleaseRun | undefined {
+    if (this.#isEnding('configuration') || this.#releases.has(spec.name)) return undefined
+    return this.#addRelease(spec, 'start')
+  }
+
+  /**
+   * If new services have failed, returns them and the outdated services that wait for them.
+   */
+  blockedChange():
+    | { readonly outdated: readonly string[]; readonly failed: readonly ServiceStatus[] }
+    | undefined {
+    const waiting = this.#steps('configuration').filter(step => step.kind === 'wait-for-ready')
+    const unready = new Set(waiting.flatMap(step => step.unready))
+    const failed = this.services().filter(
+      service => unready.has(service.name) && service.failure !== undefined,
+    )
+    return failed.length === 0
+      ? undefined
+      : { outdated: waiting.map(({ key }) => serviceOf(key)), failed }
+  }
+
+  /**
+   * Stops services, and resolves when they have ended. They start again after the next call of
+   * `setServices`. A second call without `drain` ends a running drain, and can shorten the
+   * timeout.
+   */
+  async stopServices(options: StopOptions = {}): Promise<void> {
+    const { owner, drainer, turnMs = 0, keepAdopted = false, timeoutMs } = options
+    const owners = owner === undefined ? this.#wanted.owners() : [owner]
+    for (const stopped of owners) this.#stoppedOwners.add(stopped)
+    const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
+    for (const service of owned) service.hurry()
+    await Promise.allSettled(owned.map(({ adopting }) => adopting))
+    const stopping = owned.filter(({ status }) => !(keepAdopted && status.adopted))
+    const releases =
+      owners.includes('configuration') && !keepAdopted ? [...this.#releases.values()] : []
+    for (const run of releases) run.stop(undefined, timeoutMs)
+    await Promise.all(
+      stopping.map(async service => {
+        if (drainer !== undefined) await service.waitForTurn(drainer, AbortSignal.timeout(turnMs))
+        service.stop(drainer, timeoutMs)
+      }),
+    )
+    await this.waitUntil(
+      () =>
+        stopping.every(({ state }) => state !== 'stopping') && releases.every(run => !run.isRunning),
+    )
+  }
+
+  /** Stops services like `stopServices`. Then deletes their files, and ends the supervisor. */
+  stop(options: StopOptions = {}): Promise<void> {
+    const stopped = this.stopServices(options)
+    this.#closing ??= stopped.then(() => this.#close({ remove: true }))
+    return this.#closing
+  }
+
+  /** Ends the supervisor. The services keep running for the next agent. */
+  detach(): Promise<void> {
+    this.#closing ??= this.#close({ remove: false })
+    return this.#closing
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.stop()
+  }
+
+  /**
+   * Resolves when `condition` is true, at the timeout, on abort, or when the supervisor ends.
+   */
+  waitUntil(condition: () => boolean, timeoutMs?: number, signal?: AbortSignal): Promise<void> {
+    return new Promise(resolve => {
+      const check = () => {
+        if (this.#isClosed || signal?.aborted === true || condition()) finish()
+      }
+      const finish = () => {
+        this.#waiters.delete(check)
+        timer?.cancel()
+        signal?.removeEventListener('abort', check)
+        resolve()
+      }
+      const timer = timeoutMs === undefined ? undefined : this.#deps.clock.after(timeoutMs, finish)
+      this.#waiters.add(check)
+      signal?.addEventListener('abort', check)
+      check()
+    })
+  }
+
+  #named(name: string): Service[] {
+    return [...this.#services.values()].filter(({ spec }) => spec.name === name)
+  }
+
+  #withInstance(id: string): Service | undefined {
+    return [...this.#services.values()].find(({ status }) => status.instance?.id === id)
+  }
+
+  #ownedBy(owner: Owner): Service[] {
+    return [...this.#services.values()].filter(service => service.owner === owner)
+  }
+
+  /** Returns the other instances with the same name: a predecessor, or a successor. */
+  #othersOf(service: Service): Service[] {
+    return this.#named(service.spec.name).filter(other => other !== service)
+  }
+
+  /** True if no service of this owner may start. */
+  #isEnding(owner: Owner): boolean {
+    return this.#closing !== undefined || this.#stoppedOwners.has(owner)
+  }
+
+  /** @param specs by the keys of the new services */
+  async #add(
+    specs: ReadonlyMap<string, ServiceSpec>,
+    owner: Owner,
+    hasNewConfig: boolean,
+    replaced?: ReplaceCause,
+  ): Promise<void> {
+    const added = [...specs].map(([key, spec]) => this.#make(key, spec, owner, hasNewConfig))
+    for (const service of added) {
+      service.replaced = replaced
+      this.#services.set(service.key, service)
+    }
+    // No service starts before all are adopted, because an adopted one could use the same port.
+    await this.#waitForEngine(Promise.all(added.map(({ adopting }) => adopting)))
+    const containers = this.#begin(added.filter(({ spec }) => spec.image !== undefined))
+    containers.catch((failure: unknown) =>
+      this.#deps.log.error({ reason: messageOf(failure) }, 'cannot adopt containers'),
+    )
+    await this.#begin(added.filter(({ spec }) => spec.image === undefined))
+    // The pull of an image can take long, and so can steps.
+    const quick = [...this.#services.values()].filter(
+      ({ spec }) => (spec.image ?? spec.before) === undefined,
+    )
+    await Promise.all(quick.map(({ spawning }) => spawning))
+  }
+
+  /** An engine that hangs must not hold up the processes. */
+  async #waitForEngine(adopted: Promise<unknown>): Promise<void> {
+    const isAdopted = new AbortController()
+    const timeout = sleep(this.#deps.clock, ENGINE_MS_MAX, isAdopted.signal).catch(() => undefined)
+    await Promise.race([adopted, timeout]).finally(() => isAdopted.abort())
+  }
+
+  /** Lets the supervisor take steps for new services, when all of them are adopted. */
+  async #begin(added: readonly Service[]): Promise<void> {
+    await Promise.all(added.map(({ adopting }) => adopting))
+    await this.#removeDuplicates(added)
+    for (const { spec } of added) {
+      const hasEnded = this.#named(spec.name).every(({ state }) => state === 'stopped')
+      if (this.#wanted.takeRecordedReplica(spec.name) && hasEnded) this.removeReplica(spec.name)
+    }
+    for (const service of added) service.isBusy = false
+    this.#reconcile()
+  }
+
+  /** An earlier agent may have recorded two instances of a service, of which at least one has ended. */
+  async #removeDuplicates(added: readonly Service[]): Promise<void> {
+    for (const service of added) {
+      const others = this.#othersOf(service)
+      if (service.state !== 'stopped' || !others.some(other => added.includes(other))) continue
+      await service.release({ remove: true })
+      this.#services.delete(service.key)
+    }
+  }
+
+  #make(key: string, spec: ServiceSpec, owner: Owner, hasNewConfig: boolean): Service {
+    const { name } = spec
+    const log = this.#deps.log.child({ service: name })
+    const deps = { ...this.#deps, log, owner }
+    return new Service(key, spec, owner, hasNewConfig, {
+      ...deps,
+      createRuntime: events => {
+        const isWanted = this.#wanted.find(owner, name) !== undefined
+        return this.#runtimes.create(key, spec, isWanted, deps, events)
+      },
+      endFile: new EndFile(this.#runtimes.pathsOf(key).end, log),
+      wantedSpec: () => this.#wanted.find(owner, name),
+      onOutput: line => this.#output.notify({ name, owner, line }),
+      onChange: status => {
+        this.#changes.notify(status)
+        this.#schedule()
+      },
+    })
+  }
+
+  #addRelease(service: ServiceSpec, how: 'start' | 'adopt'): ReleaseRun {
+    const spec = releaseSpecOf(service)
+    const deps = {
+      ...this.#deps,
+      log: this.#deps.log.child({ service: spec.name }),
+      owner: 'configuration',
+    }
+    const run = new ReleaseRun(spec, how, {
+      ...deps,
+      createRuntime: events => this.#runtimes.create(spec.name, spec, how === 'start', deps, events),
+    })
+    this.#releases.set(service.name, run)
+    void run.ended.then(() => {
+      this.#releases.delete(service.name)
+      this.#schedule()
+    })
+    return run
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    queueMicrotask(() => {
+      this.#isScheduled = false
+      this.#reconcile()
+    })
+  }
+
+  #reconcile(): void {
+    for (const owner of this.#wanted.owners()) {
+      for (const step of this.#steps(owner)) this.#perform(step)
+    }
+    this.#logBlockedChange()
+    for (const check of this.#waiters) check()
+  }
+
+  #steps(owner: Owner): Step[] {
+    if (this.#isEnding(owner)) return []
+    const owned = this.#ownedBy(owner).filter(({ isBusy }) => !isBusy)
+    const canStopSafely = owner !== 'configuration' || this.#drainer !== undefined
+    const keepsRemoved = owner === 'configuration' && this.#wanted.keepsRemoved
+    return nextSteps(this.#wanted.of(owner), owned, canStopSafely, keepsRemoved)
+  }
+
+  #perform(step: Step): void {
+    const service = this.#services.get(step.key)
+    if (service === undefined) return
+    // A name has two instances at most. So the older one must go if its successor is outdated, too.
+    if ((step.kind === 'start-beside' || step.kind === 'stop') && !service.isSurplus)
+      for (const other of this.#othersOf(service)) other.hurry()
+    if (step.kind === 'start') service.start()
+    else if (step.kind === 'remove') void this.#remove(service)
+    else if (step.kind === 'wait-for-port')
+      service.reportWait({ code: 'port-taken', port: step.port, holder: step.holder })
+    else if (step.kind === 'start-beside') void this.#addWanted(service)
+    else if (step.kind === 'stop') void this.#stopInTurn(service)
+  }
+
+  async #stopInTurn(service: Service): Promise<void> {
+    if (service.isWaitingForTurn || service.isBusy || this.#withoutImage.has(service)) return
+    service.isBusy = true // a second call would end the wait for the turn
+    const hasImage = await this.#hasImageForSuccessor(service)
+    service.isBusy = false
+    this.#schedule()
+    if (!hasImage) return
+    const drainer = service.wasReady ? this.#drainer : undefined
+    const limit = service.replaceCause && AbortSignal.timeout(LEAK_TURN_MS)
+    if (drainer !== undefined) await service.waitForTurn(drainer, limit)
+    // While the service waited, the configuration or the agent's own state may have changed.
+    const { difference, pid, name } = service.status
+    if (difference === undefined || service.state === 'stopping' || this.#isEnding(service.owner))
+      return
+    this.#deps.log.info(
+      { service: name, pid },
+      STOP_REASONS[service.isSurplus ? 'surplus' : difference],
+    )
+    const next = this.#wanted.find(service.owner, name)
+    if (mayDrainLong(service, next, this.#othersOf(service))) service.allowLongDrain()
+    service.stop(drainer)
+  }
+
+  /** Pulls the image of the next instance while the old one still runs. @returns false after an error */
+  async #hasImageForSuccessor(service: Service): Promise<boolean> {
+    const next = this.#wanted.find(service.owner, service.spec.name)
+    if (next?.image === undefined || service.state !== 'ready' || !hasNewConfigAfter(service, next))
+      return true
+    try {
+      await this.pullImageOf(next, next.pull_policy === 'always')
+      service.successorProblem = undefined
+      return true
+    } catch (failure) {
+      service.successorProblem = messageOf(failure)
+      this.#deps.log.warn({ service: next.name, reason: messageOf(failure) }, NO_IMAGE)
+      this.#withoutImage.add(service) // meanwhile, other services can be replaced
+      this.#deps.clock.after(PULL_RETRY_MS, () => {
+        this.#withoutImage.delete(service)
+        this.#schedule()
+      })
+      return false
+    }
+  }
+
+  /**
+   * Removes a stopped service and its files. If a service with this name is still wanted, adds
+   * it again with the new specification.
+   */
+  async #remove(service: Service): Promise<void> {
+    service.isBusy = true
+    await service.release({ remove: true })
+    this.#services.delete(service.key)
+    if (this.#isEnding(service.owner)) return
+    await this.#addWanted(service)
+    if (service.isSurplus) this.#changes.notify(service.status) // its name and its port are free now
+    this.#schedule()
+  }
+
+  /** Adds the successor of an outdated service, if a service with its name is still wanted. */
+  async #addWanted(outdated: Service): Promise<void> {
+    const { owner, spec } = outdated
+    const { name } = spec
+    const wanted = this.#wanted.find(owner, name)
+    if (wanted === undefined || this.#othersOf(outdated).length > 0) return
+    const key = this.#services.has(name) ? `${name}${SECOND_SUFFIX}` : name
+    const hasNewConfig = hasNewConfigAfter(outdated, wanted)
+    await this.#add(new Map([[key, wanted]]), owner, hasNewConfig, outdated.replaceCause).catch(
+      (failure: unknown) =>
+        this.#deps.log.error({ service: name, reason: messageOf(failure) }, 'cannot start a service'),
+    )
+  }
+
+  #logBlockedChange(): void {
+    const blocked = this.blockedChange()
+    const wasBlocked = this.#isChangeBlocked
+    this.#isChangeBlocked = blocked !== undefined
+    if (blocked === undefined || wasBlocked) return
+    const { outdated, failed } = blocked
+    const services = failed.map(({ name }) => name)
+    const fields = { services, reason: failed[0]?.failure?.reason, outdated }
+    this.#deps.log.warn(fields, 'new services are not ready; the old ones keep running until they are')
+  }
+
+  #scheduleCleanup(): void {
+    this.#cleanup = this.#deps.clock.after(CLEANUP_MS, () => {
+      this.#scheduleCleanup()
+      try {
+        const specs = [...this.#services.values()].map(({ spec }) => spec)
+        const names = new Set(specs.flatMap(({ name, stdoutLog }) => [name, stdoutLog?.name]))
+        const { clock, keptLines } = this.#deps
+        deleteOldLogs(this.#config.stateDir, name => names.has(name), clock.wallMs(), keptLines)
+      } catch (failure) {
+        this.#deps.log.warn({ reason: messageOf(failure) }, 'cannot delete the logs of former services')
+      }
+    })
+  }
+
+  async #close(options: { readonly remove: boolean }): Promise<void> {
+    this.#ended.abort()
+    await Promise.all([...this.#services.values()].map(service => service.release(options)))
+    await Promise.all([...this.#releases.values()].map(run => run.detach()))
+    this.#services.clear()
+    this.#isClosed = true
+    this.#cleanup?.cancel()
+    for (const check of this.#waiters) check() // ends all calls of `waitUntil`
+    this.#lock.release(options)
+  }
+}
+
+const STOP_REASONS = {
+  changed: 'replacing a service; draining and stopping the old instance',
+  surplus: 'a replica is no longer needed here; draining and stopping it',
+  gone: 'a service is no longer configured; draining and stopping it',
+} as const

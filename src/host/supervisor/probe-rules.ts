@@ -1,0 +1,63 @@
+/** Chooses the target of a readiness probe, and explains its failure. */
+import type { ProbeResult, ProbeTarget } from '../../base/tools/index.ts'
+import type { ReadyAdvice } from './reason.ts'
+import type { Instance } from './runtime.ts'
+import { readinessOf, type ServiceSpec } from './spec.ts'
+
+interface Explanation {
+  /** Undefined if the probe has passed. */
+  readonly problem: string | undefined
+  readonly advice: ReadyAdvice | undefined
+}
+
+/** The pause between two looks at the ports of a process. Each look reads many files in /proc. */
+const PORT_CHECK_MS = 1_000
+
+/** Returns undefined if the service has no readiness probe. A container is probed at its own address, if it has one. */
+export function readinessTargetOf(spec: ServiceSpec, instance: Instance): ProbeTarget | undefined {
+  const target = readinessOf(spec)
+  if (target === undefined) return undefined
+  const { containerIp, ip = target.ip } = instance
+  const isOwnPort = containerIp !== undefined && target.port === spec.port
+  const port = (isOwnPort ? spec.containerPort : undefined) ?? target.port
+  return { ...target, ip: containerIp ?? ip, port }
+}
+
+/** Explains the failed probes of one service. After a refused connection, it names the ports that the process has opened. */
+export class ProbeExplainer {
+  readonly #portsOf: (pid: number) => readonly number[] | undefined
+  #listening:
+    | { readonly pid: number; readonly ports: readonly number[]; readonly atMs: number }
+    | undefined
+
+  /** @param portsOf returns the ports on which a process listens */
+  constructor(portsOf: (pid: number) => readonly number[] | undefined) {
+    this.#portsOf = portsOf
+  }
+
+  explain(
+    { failure, problem, advice }: ProbeResult & { readonly advice?: ReadyAdvice },
+    target: ProbeTarget,
+    pid: number,
+    nowMs: number,
+  ): Explanation {
+    const elsewhere = failure === 'refused' ? this.#listensElsewhere(target, pid, nowMs) : undefined
+    const isAnswer = target.kind === 'http' && (failure === 'status' || advice !== undefined)
+    return elsewhere ?? { problem: isAnswer ? `GET ${target.path} ${problem}` : problem, advice }
+  }
+
+  #listensElsewhere({ ip, port }: ProbeTarget, pid: number, nowMs: number): Explanation | undefined {
+    const before = this.#listening?.pid === pid ? this.#listening : undefined
+    const isFresh = before !== undefined && nowMs < before.atMs + PORT_CHECK_MS
+    this.#listening = isFresh ? before : { pid, ports: this.#portsOf(pid) ?? [], atMs: nowMs }
+    const { ports } = this.#listening
+    if (ports.length === 0) return undefined
+    if (!ports.includes(port)) {
+      const problem = `its process listens on port ${ports.join(', ')}, not on port ${port}`
+      return { problem, advice: { code: 'ready-other-port' } }
+    }
+    if (before?.ports.includes(port) !== true) return undefined // it may have opened after the probe
+    const problem = `its process listens on port ${port}, but not at ${ip}`
+    return { problem, advice: { code: 'ready-other-address' } }
+  }
+}

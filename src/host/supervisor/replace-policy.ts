@@ -1,0 +1,86 @@
+/** Decides whether an instance that is not well is replaced now, and how it stops. */
+import { backoffMs } from '../../base/tools/index.ts'
+import { isBroken, type ReplaceCause } from './replacement.ts'
+import { type ServiceSpec, startsFirst } from './spec.ts'
+import type { ServiceStatus } from './status.ts'
+import { differenceFrom, type ManagedService } from './steps.ts'
+
+type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'difference' | 'replaced'> }
+
+const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
+/** If no replacement follows for this time after the end of a pause, the next pause is the shortest again. */
+const FORGET_MS = 1_800_000
+
+/**
+ * A hung or failing instance waits for no other replica, but its own replica has a backoff. Replicas near their
+ * `mem_limit` are replaced one at a time, and have no backoff, because a leak does not wait.
+ * @param all the instances of this host
+ * @returns true if the caller must replace the instance now
+ */
+export function mayReplace(
+  instance: Instance,
+  cause: ReplaceCause,
+  all: readonly Instance[],
+  backoff: ReplaceBackoff,
+  nowMs: number,
+): boolean {
+  const { state, spec, status, isSurplus, replaceCause } = instance
+  const isLeaving = status.difference === 'gone' || isSurplus === true || isBroken(replaceCause)
+  if (state !== 'ready' || spec.restart.when === 'never' || isLeaving) return false
+  if (isBroken(cause)) return backoff.take(spec.name, nowMs)
+  const serviceOf = ({ name, replicaOf = name }: ServiceSpec) => replicaOf
+  return !all.some(other => serviceOf(other.spec) === serviceOf(spec) && isBeingReplaced(other))
+}
+
+/**
+ * True if only its memory is the reason to stop an instance, and its successor runs beside it.
+ * @param others the other instances with its name
+ */
+export function mayDrainLong(
+  instance: ManagedService,
+  next: ServiceSpec | undefined,
+  others: readonly ManagedService[],
+): boolean {
+  if (next === undefined || isBroken(instance.replaceCause) || hasNewConfigAfter(instance, next))
+    return false
+  return others.some(({ state }) => state === 'ready')
+}
+
+/** False if an instance is replaced only because it is not well. Then no newer image is pulled. */
+export function hasNewConfigAfter(
+  { spec, mustRestart, replaceCause }: ManagedService,
+  next: ServiceSpec,
+): boolean {
+  return replaceCause === undefined || differenceFrom(next, { spec, mustRestart }) !== undefined
+}
+
+/** True from the moment that a replica is replaced, until its successor is ready. */
+function isBeingReplaced({
+  spec,
+  state,
+  replaceCause,
+  hasNewConfig,
+  isSurplus,
+  status,
+}: Instance): boolean {
+  if (isSurplus) return false
+  if (state === 'stopping' || state === 'stopped') return !startsFirst(spec) || !status.difference
+  if (state === 'ready') return replaceCause !== undefined
+  return status.replaced !== undefined || hasNewConfig
+}
+
+/** Doubles the pause between two replacements of a replica, because a new instance does not repair every fault. */
+export class ReplaceBackoff {
+  readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
+
+  /** Begins the next pause of a replica. @returns false if its last pause has not ended */
+  take(name: string, nowMs: number): boolean {
+    for (const [other, { untilMs }] of this.#pauses)
+      if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
+    const last = this.#pauses.get(name)
+    if (last !== undefined && nowMs < last.untilMs) return false
+    const earlier = last?.count ?? 0
+    this.#pauses.set(name, { count: earlier + 1, untilMs: nowMs + backoffMs(PAUSE, earlier) })
+    return true
+  }
+}

@@ -1,0 +1,33 @@
+import { expect, test } from 'vitest'
+import { seededRandom } from '../../base/tools/index.ts'
+import { RestartPolicy } from './restart-policy.ts'
+
+const settings = { min: 100, max: 30_000, stable: 10_000, quarantine_after: 12 }
+
+test('each unstable run doubles the pause before the restart, up to the maximum, minus at most a quarter', () => {
+  const policy = new RestartPolicy(settings, seededRandom(1))
+  for (let failures = 1; failures < settings.quarantine_after; failures++) {
+    const full = Math.min(30_000, 100 * 2 ** (failures - 1))
+    const delayMs = policy.restartDelayMs(50)
+    expect(delayMs).toBeLessThanOrEqual(full)
+    expect(delayMs).toBeGreaterThanOrEqual(full * 0.75 - 1)
+  }
+  expect(policy.restartDelayMs(50)).toBeUndefined()
+})
+
+test('the end of a stable run is followed by the shortest pause, and counts for no quarantine', () => {
+  const policy = new RestartPolicy({ ...settings, quarantine_after: 2 }, seededRandom(1))
+  for (let i = 0; i < 3; i++) {
+    expect(policy.restartDelayMs(0)).toBeLessThanOrEqual(100)
+    expect(policy.restartDelayMs(10_000)).toBeLessThanOrEqual(100)
+  }
+  expect([policy.restartDelayMs(0), policy.restartDelayMs(0)]).toEqual([expect.any(Number), undefined])
+})
+
+test('a service without quarantine is always restarted, after the longest pause', () => {
+  const policy = new RestartPolicy({ ...settings, quarantine_after: 0 }, seededRandom(1))
+  for (let i = 0; i < 1100; i++) policy.restartDelayMs(0) // 2 ** 1100 is more than a number holds
+  const delayMs = policy.restartDelayMs(0)
+  expect(delayMs).toBeLessThanOrEqual(30_000)
+  expect(delayMs).toBeGreaterThanOrEqual(22_500)
+})

@@ -1,0 +1,42 @@
+import { backoffMs, type Random } from '../../base/tools/index.ts'
+import type { ServiceSettings } from './schema.ts'
+
+/**
+ * Decides when a service is restarted. Each short run doubles the pause before the restart.
+ */
+export class RestartPolicy {
+  readonly #settings: ServiceSettings['restart']
+  readonly #random: Random
+  /** Number of runs in a row that were shorter than `stable`. */
+  #shortRuns = 0
+
+  constructor(settings: ServiceSettings['restart'], random: Random) {
+    this.#settings = settings
+    this.#random = random
+  }
+
+  /**
+   * Number of short runs in a row, or 1 after a stable run, because its end is a failure too.
+   */
+  get failures(): number {
+    return Math.max(1, this.#shortRuns)
+  }
+
+  /**
+   * Returns the pause before the restart of a service that has ended by itself.
+   * @param ranMs how long the service ran, or 0 if it could not be started
+   * @returns undefined if the service has failed too often. Then it is not restarted
+   */
+  restartDelayMs(ranMs: number): number | undefined {
+    const { min, max, stable, quarantine_after } = this.#settings
+    this.#shortRuns = ranMs >= stable ? 0 : this.#shortRuns + 1
+    if (quarantine_after > 0 && this.#shortRuns >= quarantine_after) return undefined
+    const delayMs = backoffMs({ minMs: min, maxMs: max }, this.#shortRuns - 1)
+    // Shortens the pause at random, so that many hosts do not restart at the same time.
+    return Math.round(delayMs * (1 - this.#random.float() / 4))
+  }
+
+  reset(): void {
+    this.#shortRuns = 0
+  }
+}

@@ -1,0 +1,153 @@
+/** The sentences for the state of a service, and its alerts. */
+import {
+  age,
+  type AlertTypes,
+  ifKnown,
+  quoteLine,
+  say,
+  type Sentences,
+  size,
+  UNWRITABLE_DISK,
+} from '../../base/tools/index.ts'
+import type {
+  CheckLimit,
+  MemoryUse,
+  ReadyAdvice,
+  ReleaseEnd,
+  ReplaceCause,
+  ServiceReason,
+} from './index.ts'
+
+/** Says why a service is in its state, or gives advice. */
+export type ServiceMessage =
+  | ServiceReason
+  | ReadyAdvice
+  | CheckLimit
+  | ReleaseEnd
+  /** An earlier agent started the service, or its configuration has changed or is gone. */
+  | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
+  /** The service is ready, and its previous instance was not well. */
+  | { readonly code: 'service-replaced'; readonly cause: ReplaceCause }
+  /** A new instance is near its `mem_limit` at once, or with `lastedMs` soon. */
+  | (MemoryUse & { readonly code: 'service-too-large' })
+  /** The service is ready again after a recent crash. */
+  | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
+
+/** A fault of the services of this host. */
+export type ServiceAlert =
+  /** In the last day, a stop of the service has ended with SIGKILL. */
+  | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
+  /** Services in `outdated` are replaced or stopped when those in `unready` are ready. */
+  | {
+      readonly code: 'change-waits'
+      readonly outdated: readonly string[]
+      readonly unready: readonly { readonly name: string; readonly reason: string | undefined }[]
+    }
+  /** The disk of `state_dir` has no space for services, and perhaps none for root. */
+  | { readonly code: 'disk-full'; readonly path: string }
+
+/** A shell or a container engine reports a signal as 128 plus its number. */
+const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
+  129: 'signal 1, SIGHUP',
+  130: 'signal 2, SIGINT',
+  131: 'signal 3, SIGQUIT',
+  132: 'signal 4, SIGILL: the program may be built for another processor',
+  134: 'signal 6, SIGABRT',
+  135: 'signal 7, SIGBUS',
+  136: 'signal 8, SIGFPE',
+  137: 'signal 9, SIGKILL: perhaps for want of memory',
+  139: 'signal 11, SIGSEGV',
+  141: 'signal 13, SIGPIPE',
+  143: 'signal 15, SIGTERM',
+  159: 'signal 31, SIGSYS',
+}
+
+const IGNORE_PIPE =
+  ' (systemd and supervisord ignore that signal; for a process, `ignore_sigpipe: true` does the same)'
+
+const CRLF = '; the script has the line ends of Windows. Convert it, for example with dos2unix'
+
+export const SERVICE_REASONS: Sentences<ServiceMessage> = {
+  'asked-to-stop': 'asked to stop',
+  'being-replaced': ({ cause }) => say`is replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
+  exited: ({ status, orSignal, background, line, hasCrlf }) =>
+    ifKnown`exit status ${status}, and process ${background} was left in the background and killed: the command must run in the foreground` ||
+    say`${ifKnown`exit status ${status}` || 'ended, exit status unknown'}${ifKnown`, or ${orSignal}` || ifKnown` (${SIGNAL_STATUSES[say`${status}`]})`}${ifKnown`: ${quoteLine(line)}`}${hasCrlf === true ? CRLF : ''}`,
+  'stop-timeout': ({ timeoutMs }) =>
+    say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
+  killed: ({ signal, line }) =>
+    say`killed by ${signal}${signal === 'SIGPIPE' ? IGNORE_PIPE : ''}${ifKnown`: ${quoteLine(line)}`}`,
+  'out-of-memory': ({ line }) =>
+    say`killed by the kernel: it needed more memory than \`mem_limit\` allows${ifKnown`: ${quoteLine(line)}`}`,
+  'not-started': ({ words, line }) => say`${words}${ifKnown`: ${quoteLine(line)}`}`,
+  'probe-failed': ({ problem }) => say`the readiness check fails: ${problem}`,
+  'ready-timeout': ({ timeoutMs, problem, line }) =>
+    say`stopped, because it was not ready within ${age(timeoutMs)}${ifKnown`: ${problem}`}${ifKnown`; its output: ${quoteLine(line)}`}`,
+  'ready-more-time':
+    'if it is only slow, raise `ready.timeout`, or move a migration from its command to `release`',
+  'ready-other-host': ({ host }) =>
+    say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, as in ALLOWED_HOSTS`,
+  'ready-other-path':
+    'set `ready.http` to a path that answers 200 without a password. If this answer ends after the start, set `ready.timeout`',
+  'ready-other-request': ({ host }) =>
+    say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, or \`ready.http\` to a path that is open to all`,
+  'ready-other-port':
+    'let it listen on the port in its variable PORT, for example with --port $PORT in its command, or change `port`',
+  'ready-other-address': 'let it listen on 0.0.0.0, so that the balancers reach it',
+  'ready-no-http': 'to check only that its port opens, write `tcp: true` in place of `ready.http`',
+  'ready-redirect': ({ location }) =>
+    say`its check sees only a redirect to ${location}, so a broken version can pass. Set \`ready.http\` to a page that answers 200`,
+  'ready-http2': ({ pool }) =>
+    say`it speaks only HTTP/2, as gRPC does, so its check sees no page${ifKnown`, and it works only behind balancers with \`balancer.pools.${pool}.protocol: h2\`, which muster init --balancer --protocol h2 writes`}`,
+  'port-taken': ({ port, holder }) => say`waits for port ${port}, which ${holder} still has`,
+  'service-adopted': 'kept running while there was no agent',
+  'service-restarted': ({ agoMs, failure }) =>
+    say`was started again ${age(agoMs)} ago, after: ${failure}`,
+  'service-replaced': ({ cause }) => say`was replaced${ifKnown`, because ${replaceCauseText(cause)}`}`,
+  'service-too-large': ({ bytes, limitBytes, lastedMs }) =>
+    lastedMs !== undefined
+      ? say`is replaced again and again. The last instance used ${size(bytes)} of memory after only ${age(lastedMs)}, and \`mem_limit\` is ${size(limitBytes)}. Raise \`mem_limit\`, or look for a leak`
+      : say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced unless it grows, because a new instance would need as much. Raise \`mem_limit\``,
+  'service-changed': 'will be drained and restarted',
+  'service-gone': 'not in the configuration any more; it will be drained and stopped',
+  'release-done': 'exit status 0',
+  'release-stopped': 'it was stopped before its end',
+  'release-timeout': ({ timeoutMs }) =>
+    say`it was stopped after ${age(timeoutMs)}. If it needs more time, raise \`release_timeout\``,
+}
+
+/** The shared part of alerts about one service. */
+export const OF_SERVICE = {
+  topic: 'service',
+  subject: ({ service }: { readonly service: string }) => service,
+} as const
+
+export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
+  'stop-killed': {
+    ...OF_SERVICE,
+    level: 'notice',
+    sentence: ({ service, timeoutMs }) =>
+      say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
+  },
+  'change-waits': {
+    topic: 'service',
+    level: 'error',
+    subject: ({ outdated }) => outdated.join(', '),
+    sentence: ({ outdated, unready }) =>
+      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
+  },
+  'disk-full': {
+    ...UNWRITABLE_DISK,
+    cause: ({ node }) => say`The disk of ${node} is full`,
+    advice: ({ node }) => [say`Free some space on the disk of ${node}.`],
+    sentence: ({ path }) =>
+      say`the disk of ${path} is full. Services keep running, but their logs lose older lines, and their own files cannot grow. Free some space: df ${path}`,
+  },
+}
+
+function replaceCauseText(cause: ReplaceCause | undefined): string | undefined {
+  if (cause?.code === 'memory-limit')
+    return say`it used ${size(cause.bytes)} of memory, and \`mem_limit\` is ${size(cause.limitBytes)}`
+  if (cause?.code === 'hung') return 'it hung'
+  return cause?.code === 'failing' ? 'it answered with errors' : undefined
+}

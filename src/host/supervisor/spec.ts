@@ -1,0 +1,281 @@
+import { createHash } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import { HOST_REPLICAS_MAX, isLoopback, type ProbeTarget } from '../../base/tools/index.ts'
+import type { ServiceSettings } from './schema.ts'
+import { isWritable } from './volumes.ts'
+
+/**
+ * The part of Muster that a service belongs to: `configuration` for the services of `muster.yaml`, or
+ * the name of a component, such as `balancer`. Only the services of `configuration` are drained.
+ */
+export type Owner = string
+
+/**
+ * A service to run: its settings, and options that are not in `muster.yaml`. A service with `scale` is a
+ * template: only the replicas run that `Supervisor.addReplica` has added.
+ */
+export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
+  /** The service's name. The names of its files begin with it. */
+  readonly name: string
+  /** The address for the readiness probe. */
+  readonly ip: string
+  /** True if the settings say that it listens at a loopback address. Only this host's balancer reaches it. */
+  readonly isOnLoopback?: boolean
+  readonly port?: number | undefined
+  /** True for `port: auto`. Each instance gets a port when it starts; `port` is undefined before. */
+  readonly hasAutoPort?: boolean
+  /** The variables in the files of `env_file`, when they were last read. */
+  readonly envFiles?: readonly EnvFile[]
+  /** The port in the container. `port` is the one of this host, where balancers reach it. */
+  readonly containerPort?: number | undefined
+  /** True if two instances must not run at the same time, because they would write the same files. */
+  readonly ownsData?: boolean
+  /** The name in the configuration, if this is another instance of the same service. */
+  readonly replicaOf?: string
+  /**
+   * If true, a changed specification does not replace the running instance. Default: false.
+   */
+  readonly keepWhenChanged?: boolean
+  /** The process to adopt as ready if the service's files do not tell which process runs. */
+  readonly runningPid?: number
+  /** A log of its own for the standard output. Its lines are not reported, because it can be large. */
+  readonly stdoutLog?: { readonly name: string; readonly maxBytes: number }
+}
+
+interface EnvFile {
+  readonly path: string
+  readonly variables: Readonly<Record<string, string>>
+}
+
+/** The endpoint that a ready service announces to balancers. */
+export interface ServiceEndpoint {
+  readonly pool: string
+  readonly port: number
+  readonly weight: number
+}
+
+/** @param ip the address for the readiness probe if the settings have none */
+export function specOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
+  const { port, replicas, ...others } = settings
+  const containerPort = settings.image === undefined || port === 'auto' ? undefined : port
+  const hostPort = containerPort === undefined ? port : hostPortOf(settings)
+  const hasAutoPort = hostPort === 'auto'
+  // Two instances of a database must not use one folder. With several replicas, they do so anyway.
+  const ownsData = replicas === 1 && settings.volumes?.some(isWritable) === true
+  return {
+    ...others,
+    name,
+    ip: settings.ip ?? ip,
+    ...(isLoopback(settings.ip ?? '') && { isOnLoopback: true }),
+    port: hasAutoPort ? undefined : hostPort,
+    hasAutoPort,
+    containerPort,
+    ownsData,
+  }
+}
+
+/** Returns the specifications of all instances of a service: `web`, `web.2`, `web.3` … With `scale`, only the template. */
+export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
+  const first = specOf(name, settings, ip)
+  return Array.from({ length: settings.replicas }, (_, index) =>
+    replicaSpec(first, replicaName(name, index + 1)),
+  )
+}
+
+/**
+ * Returns `web` for the number 1, and `web.2` for 2. No service has a dot in its name, and no valid
+ * host name ends with a dot and a number. So a replica cannot be taken for either.
+ */
+export function replicaName(service: string, number: number): string {
+  return number === 1 ? service : `${service}.${number}`
+}
+
+/** Returns 1 for `web`, and 2 for `web.2`. Undefined if no replica of the service can have this name. */
+export function replicaNumber(service: string, name: string): number | undefined {
+  const number = name === service ? 1 : Number(name.slice(service.length + 1))
+  const isValid = Number.isInteger(number) && number >= 1 && number <= HOST_REPLICAS_MAX
+  return isValid && replicaName(service, number) === name ? number : undefined
+}
+
+export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
+  return name === first.name ? first : { ...first, name, replicaOf: first.name }
+}
+
+/** True if two instances would need the same port of the host. */
+export function hasFixedPort({ port, hasAutoPort, ports = [] }: ServiceSpec): boolean {
+  return (
+    (port !== undefined && hasAutoPort !== true) || ports.some(({ outside }) => outside !== undefined)
+  )
+}
+
+/** Returns the port of this host where balancers reach a container. */
+export function hostPortOf({
+  port,
+  pool,
+  register,
+  ports,
+}: ServiceSettings): number | 'auto' | undefined {
+  if (pool === undefined && register === undefined) return undefined
+  const published = ports?.find(
+    ({ inside, outside, protocol }) => inside === port && outside !== undefined && protocol === 'tcp',
+  )
+  return published?.outside ?? 'auto'
+}
+
+/**
+ * Returns the specification of a service that is not in the configuration, such as HAProxy.
+ */
+export function makeServiceSpec(
+  name: string,
+  command: readonly string[],
+  more: Partial<ServiceSpec> = {},
+): ServiceSpec {
+  return {
+    name,
+    command: [...command],
+    env: {},
+    ip: '127.0.0.1',
+    weight: 1,
+    ready: {},
+    stop: { signal: 'SIGTERM', timeout: 10_000, drain: 30_000, silent: 'proceed' },
+    restart: { min: 100, max: 5_000, stable: 10_000, quarantine_after: 0 },
+    log_max_bytes: 2 ** 20,
+    ...more,
+  }
+}
+
+/** The end of the name under which a service's command `release` runs. */
+export const RELEASE_SUFFIX = '.release'
+/** Ends the key of a second instance, which runs beside the first during a replacement. Only files have this name. */
+export const SECOND_SUFFIX = '.b'
+
+/** Returns what runs a service's command `release`. It has no port, and no label that could bring it requests. */
+export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
+  const { name, release = [], image } = spec
+  return {
+    ...spec,
+    name: `${name}${RELEASE_SUFFIX}`,
+    command: release,
+    before: undefined,
+    ready: {},
+    pool: undefined,
+    register: undefined,
+    port: undefined,
+    containerPort: undefined,
+    hasAutoPort: false,
+    ...(image !== undefined && { ports: [], labels: {}, healthcheck: { test: ['NONE'] } }),
+  }
+}
+
+export type BeforeStep = NonNullable<ServiceSpec['before']>[number]
+
+/** Returns what runs a step of `before`. Root gets neither directory nor variables, which an application can often change. */
+export function stepSpecOf(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
+  const { name, ignore_sigpipe } = spec
+  return as_root
+    ? { ...placeholderSpec(name), command, cwd: '/', ignore_sigpipe }
+    : { ...spec, command }
+}
+
+/** Describes a running process whose command is unknown. Never used to start a process. */
+export function placeholderSpec(name: string): ServiceSpec {
+  return makeServiceSpec(name, ['true'])
+}
+
+/** Returns undefined if the service is not announced to balancers. */
+export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint | undefined {
+  return pool === undefined || port === undefined ? undefined : { pool, port, weight }
+}
+
+/** Returns the time that a service runs on after it has left a registry or Traefik's document. */
+export function stopDelayOf({ stop }: ServiceSpec): number {
+  return stop.delay ?? Math.min(3_000, stop.drain)
+}
+
+/** True if the service itself says when it is ready: by a line to a file descriptor, or by its health check. */
+export function saysWhenReady({ ready: { fd, tcp, http }, healthcheck }: ServiceSpec): boolean {
+  return (fd ?? healthcheck) !== undefined && tcp === undefined && http === undefined
+}
+
+/** Returns undefined if the service has no readiness probe. Then it is ready once it runs. */
+export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
+  const { ready, ip } = spec
+  const port =
+    (typeof ready.tcp === 'number' ? ready.tcp : ready.port) ?? spec.port ?? spec.containerPort
+  if (port === undefined) return undefined
+  if (ready.http === undefined) return { kind: 'tcp', ip, port }
+  return {
+    kind: 'http',
+    ip,
+    port,
+    path: ready.http,
+    ...(ready.host === undefined ? {} : { host: ready.host }),
+  }
+}
+
+/** Returns the variables of `env_file` and `env`. A later file beats an earlier one, and `env` beats all. */
+export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string, string> {
+  return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
+}
+
+/** Returns the program and its arguments. A command that is one text runs in a shell. */
+export function argvOf({ command }: Pick<ServiceSpec, 'command'>): readonly [string, ...string[]] {
+  if (typeof command !== 'string') return command as [string, ...string[]]
+  const line = command.trim()
+  const startsWithProgram = /^(?!(exec|eval|command|cd|export|\.)\s)["'\w./~-]+(\s|$)/.test(line) // unlike `A=1 program`
+  const isOneCommand = !/[;&|\n`(){}]/.test(
+    line.replace(/\\.|'[^']*'|"(?:\\.|[^"\\`(])*"|\$\{\w+\}/g, ''),
+  )
+  // `exec` replaces the shell, so that signals reach the program.
+  return ['/bin/sh', '-c', startsWithProgram && isOneCommand ? `exec ${line}` : line]
+}
+
+/** True if this instance can start before the one that it replaces stops. */
+export function startsFirst(spec: ServiceSpec): boolean {
+  const { image, port, hasAutoPort, ports = [], ownsData, scale } = spec
+  if (ownsData === true || ports.some(({ outside }) => outside !== undefined)) return false
+  // A process without `port` can still listen on one. A container has its own network, and workers
+  // with `scale` run side by side anyway.
+  const hasNoPort = image !== undefined || (scale !== undefined && scale.max_per_host !== 1)
+  return hasAutoPort === true || (hasNoPort && port === undefined)
+}
+
+/** True if only the weight, the stop settings, `scale`, `register` or `release` differ. Such a change needs no restart. */
+export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
+  const relevant = (spec: ServiceSpec) => {
+    const port = spec.hasAutoPort ? undefined : spec.port
+    const variables = { env: variablesOf(spec), envFiles: undefined }
+    const release = { release: undefined, release_timeout: undefined }
+    return {
+      ...spec,
+      ...variables,
+      ...release,
+      weight: 0,
+      stop: undefined,
+      scale: undefined,
+      register: undefined,
+      port,
+      ownsData: undefined,
+    }
+  }
+  return isDeepStrictEqual(relevant(a), relevant(b))
+}
+
+/** Hashes what a process runs. Other versions compare the hash, so never change its input. */
+export function hashOf(spec: ServiceSpec): string {
+  const { command, cwd, user, image } = spec
+  const variables = Object.entries(variablesOf(spec)).sort(([a], [b]) => (a < b ? -1 : 1))
+  const { containerPort, entrypoint, ports, volumes, networks, labels, healthcheck, mem_limit, cpus } =
+    spec
+  const ofContainer = [containerPort, entrypoint, ports, volumes, networks, labels, healthcheck]
+  const input = JSON.stringify([
+    command,
+    variables,
+    cwd ?? null,
+    user ?? null,
+    ...(spec.no_new_privileges === false ? ['new privileges'] : []),
+    ...(spec.ignore_sigpipe === true ? ['no SIGPIPE'] : []),
+    ...(image === undefined ? [] : [image, ...ofContainer, mem_limit, cpus]),
+  ])
+  return createHash('sha256').update(input).digest('hex').slice(0, 16)
+}

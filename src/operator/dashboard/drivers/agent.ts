@@ -1,0 +1,103 @@
+/** Requests to the agent, and the key for them. */
+import { effect } from '@preact/signals'
+import type { AnswerOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
+import { toRawRequest } from '../../../cluster/api/raw-request.ts'
+import { contact, isVisible, liveReport, login, refusal } from '../state.ts'
+import { printable } from '../words.ts'
+
+const STORED = 'muster-login'
+
+/** The agent has answered with an error. `status` is the HTTP status. */
+export class AgentError extends Error {
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
+
+/** Exchanges the code of a link for a key. Without a good code, an earlier key is used. */
+export async function logIn(code: string | null): Promise<void> {
+  let problem = ''
+  if (code !== null)
+    await ask('POST /v1/login', {}, { headers: { authorization: `Bearer ${code}` } }).then(
+      store,
+      (failure: AgentError) =>
+        (problem =
+          failure.status === 401
+            ? 'This link does not work. A link works only once, and only for ten minutes.'
+            : `The login has failed: ${failure.message}. Open the link again.`),
+    )
+  const stored = sessionStorage.getItem(STORED) ?? localStorage.getItem(STORED)
+  login.value = stored === null ? undefined : (JSON.parse(stored) as Login)
+  refusal.value = stored === null ? problem : undefined
+}
+
+/** @throws AgentError if the agent refuses. Status 0: it does not answer. */
+export async function request(path: string, init: RequestInit = {}): Promise<Response> {
+  const used = login.peek()
+  const headers = { authorization: `Bearer ${used?.key}` }
+  const response = await fetch(path, { headers, cache: 'no-store', ...init }).catch(() => {
+    throw new AgentError(0, 'The agent does not answer')
+  })
+  if (response.ok) return response
+  // A login sends a code in its own headers. Its refusal says nothing about the key.
+  if (response.status === 401 && init.headers === undefined && used === login.peek()) forgetKey()
+  const { error } = await response
+    .text()
+    .then(parse<{ error?: string }>)
+    .catch(() => ({ error: '' }))
+  throw new AgentError(response.status, error || `The answer has the status ${response.status}`)
+}
+
+/** Sends a request of the table in `api/routes.ts`. @throws AgentError */
+export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
+  endpoint: E,
+  query: ClientRequestOf<E>,
+  init?: RequestInit,
+): Promise<AnswerOf<E>> {
+  const { method, path } = toRawRequest(endpoint, query)
+  return parse(await (await request(path, { ...init, method })).text())
+}
+
+/** Reads JSON from the agent. All texts pass here, so no view has to clean them. */
+export function parse<T>(json: string): T {
+  return JSON.parse(json, (_key, value) => (typeof value === 'string' ? printable(value) : value)) as T
+}
+
+/** Runs `step` again and again, with a pause between. @returns a function that ends this */
+export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
+  const ended = new AbortController()
+  void (async () => {
+    while (!ended.signal.aborted) {
+      await step(ended.signal)
+      await new Promise(done => setTimeout(done, pauseMs))
+    }
+  })()
+  return () => ended.abort()
+}
+
+/** Like `repeat`, but not in a hidden tab: a browser has only six connections for all its tabs. */
+export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
+  effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
+
+/** An operator's key ends with the tab. A viewer's key stays, for a screen on the wall. */
+function storageOf(role: Login['role'] | undefined): Storage {
+  return role === 'viewer' ? localStorage : sessionStorage
+}
+
+function store(fresh: Login): void {
+  sessionStorage.removeItem(STORED)
+  storageOf(fresh.role).setItem(STORED, JSON.stringify(fresh))
+}
+
+function forgetKey(): void {
+  const storage = storageOf(login.peek()?.role)
+  // Another tab may have stored a newer key.
+  if (storage.getItem(STORED) === JSON.stringify(login.peek())) storage.removeItem(STORED)
+  login.value = undefined
+  liveReport.value = undefined
+  contact.value = 'connecting'
+  refusal.value = 'Its key is no longer valid.'
+}

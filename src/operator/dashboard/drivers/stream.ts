@@ -1,0 +1,112 @@
+/** Keeps the live state of the page up to date. */
+import { batch, effect } from '@preact/signals'
+import type { ReportEvent, TrafficHistory, TrafficSample } from '../../../cluster/api/index.ts'
+import {
+  contact,
+  HOUR_MS,
+  hour,
+  isVisible,
+  liveReport,
+  liveTraffic,
+  login,
+  minute,
+  MINUTE_MS,
+  nowMs,
+  seconds,
+} from '../state.ts'
+import { AgentError, ask, parse, repeat, request } from './agent.ts'
+
+const RETRY_MS = 400
+/** The agent sends something at least each two seconds. */
+const SILENCE_MS_MAX = 3_000
+/** After this time, the connection itself may be dead. */
+const GIVE_UP_MS = 10_000
+const HIDDEN_POLL_MS = 5_000
+const SECONDS_MAX = 600
+
+/** Reads the stream. A hidden tab only asks now and then, so that its title stays true. */
+export function followAgent(): void {
+  effect(() => {
+    if (login.value === undefined) return undefined
+    const [pauseMs, read] = isVisible.value ? [RETRY_MS, readStream] : [HIDDEN_POLL_MS, readOnce]
+    return repeat(pauseMs, async ended => {
+      const error = await read(ended).catch((error: unknown) => error)
+      if (error !== undefined && !ended.aborted) loseContact(error)
+    })
+  })
+}
+
+async function readOnce(ended: AbortSignal): Promise<void> {
+  const signal = AbortSignal.any([ended, AbortSignal.timeout(SILENCE_MS_MAX)])
+  const data = await ask('GET /v1/report', {}, { signal })
+  batch(() => takeEvent({ event: 'report', data }))
+}
+
+/** Reads by `fetch`, because `EventSource` cannot send the key. @throws when the stream ends */
+async function readStream(ended: AbortSignal): Promise<never> {
+  const dead = new AbortController()
+  const signal = AbortSignal.any([ended, dead.signal])
+  const startTimers = () => [
+    setTimeout(loseContact, SILENCE_MS_MAX),
+    setTimeout(() => dead.abort(), GIVE_UP_MS),
+  ]
+  let timers = startTimers()
+  try {
+    const { body } = await request('/v1/stream', { signal })
+    const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
+    // If this request fails, the charts begin with the next sample.
+    ask('GET /v1/traffic', {}, { signal }).then(takeHistory, () => {})
+    for (let rest = ''; ; ) {
+      const text = (await reader?.read())?.value
+      if (text === undefined) throw new Error('the stream has ended')
+      timers.forEach(clearTimeout)
+      timers = startTimers()
+      const blocks = (rest + text).split('\n\n')
+      rest = blocks.pop() ?? ''
+      batch(() => blocks.flatMap(eventsOf).forEach(takeEvent))
+    }
+  } finally {
+    timers.forEach(clearTimeout)
+    dead.abort()
+  }
+}
+
+function eventsOf(block: string): ReportEvent[] {
+  const [event, data] = [/^event: ?(.*)/m, /^data: ?([^\n]*)/m].map(field => field.exec(block)?.[1])
+  return data === undefined ? [] : [{ event, data: parse(data) } as ReportEvent]
+}
+
+function takeEvent({ event, data }: ReportEvent): void {
+  if (event === 'bye') contact.value = data.why
+  if (event !== 'report' && event !== 'traffic') return
+  contact.value = 'live'
+  nowMs.value = data.atMs
+  if (event === 'traffic') return takeSample(data)
+  liveReport.value = data.report
+  liveTraffic.value = data.traffic
+}
+
+function takeSample(sample: TrafficSample): void {
+  const { atMs, total, servers = liveTraffic.peek()?.servers } = sample
+  liveTraffic.value = { ...sample, servers }
+  const isRecent = (other: TrafficSample) => other.atMs < atMs && other.atMs > atMs - MINUTE_MS
+  minute.value = [...minute.peek().filter(isRecent), { ...sample, servers: undefined }]
+  const earlier = seconds.peek().filter(point => point.atMs < atMs)
+  seconds.value = [...earlier.slice(-SECONDS_MAX), { ...total, atMs }]
+  if (atMs - (hour.peek().at(-1)?.atMs ?? 0) < 10_000) return
+  const last = seconds.peek().slice(-10)
+  const mean = (name: 'requests' | 'failed') =>
+    last.reduce((sum, point) => sum + point[name], 0) / last.length
+  const point = { ...total, atMs, requests: mean('requests'), failed: mean('failed') }
+  hour.value = [...hour.peek().filter(point => point.atMs > atMs - HOUR_MS), point]
+}
+
+function takeHistory(history: TrafficHistory): void {
+  seconds.value = history.seconds
+  hour.value = history.hour
+}
+
+function loseContact(error?: unknown): void {
+  if (error instanceof AgentError && error.status === 429) contact.value = 'busy'
+  else if (contact.peek() !== 'handover' && contact.peek() !== 'stop') contact.value = 'lost'
+}

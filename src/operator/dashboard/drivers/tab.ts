@@ -1,0 +1,48 @@
+/** The browser's tab: its title, its icon, its colours, and whether somebody can see it. */
+import { effect } from '@preact/signals'
+import type { Status } from '../../../cluster/api/index.ts'
+import { summaryLine } from '../../../cluster/api/summary.ts'
+import { liveSummary } from '../summary.ts'
+import { isDark, isVisible, liveReport } from '../state.ts'
+
+const THEME = 'muster-theme'
+
+/** The shapes differ, too, for people who do not see the colours. */
+const ICONS: Record<Status, string> = {
+  ok: '<circle cx="8" cy="8" r="6" fill="#3a86bf"/>',
+  degraded: '<path d="M8 1l8 14H0z" fill="#e08a1e"/>',
+  outage:
+    '<path d="M0 0h16v16H0z" fill="#c4123f"/><path d="M4 4l8 8m0-8l-8 8" stroke="#fff" stroke-width="2"/>',
+  unknown: '<circle cx="8" cy="8" r="5.5" fill="none" stroke="#888" stroke-width="2"/>',
+}
+
+/** Keeps `isVisible` up to date while the user changes tabs. */
+export function followTab(): void {
+  const look = () => (isVisible.value = !document.hidden)
+  document.addEventListener('visibilitychange', look)
+  look()
+
+  const system = matchMedia('(prefers-color-scheme: dark)')
+  const choose = () => {
+    const theme = localStorage.getItem(THEME)
+    isDark.value = theme === null ? system.matches : theme === 'dark'
+  }
+  system.addEventListener('change', choose)
+  choose()
+  effect(() => void (document.documentElement.dataset['theme'] = isDark.value ? 'dark' : 'light'))
+
+  effect(() => {
+    const { status } = liveSummary.value
+    const line = summaryLine(liveSummary.value)
+    document.title = `${line} · ${liveReport.value?.name ?? 'Muster'}`
+    const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16">${ICONS[status]}</svg>`
+    const href = `data:image/svg+xml,${encodeURIComponent(icon)}`
+    const link = document.querySelector('link')
+    if (link !== null && link.href !== href) link.href = href
+  })
+}
+
+export function switchTheme(): void {
+  isDark.value = !isDark.value
+  localStorage.setItem(THEME, isDark.value ? 'dark' : 'light')
+}

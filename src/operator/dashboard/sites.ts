@@ -1,0 +1,155 @@
+/** The pools as people see them: sites with a name, a state, and a place in the list. */
+import { computed } from '@preact/signals'
+import type { Figures, ReportPool, ReportServer, TrafficSample } from '../../cluster/api/index.ts'
+import {
+  isDown,
+  isFound,
+  isLive,
+  minute,
+  mutes,
+  past,
+  place,
+  report,
+  search,
+  shownMinuteMs,
+  traffic,
+} from './state.ts'
+import { amount } from './words.ts'
+
+/** The worst is first. Each level is also a class in page.css. `idle`: it has no server, and misses none. */
+const LEVELS = ['hurt', 'look', 'muted', 'well', 'idle'] as const
+
+export interface Site {
+  readonly pool: ReportPool
+  readonly level: (typeof LEVELS)[number]
+  /** For example `2 of 3 in traffic`, or `all requests fail`. */
+  readonly state: string
+  /** False if requests fail or wait, or no server would take them. */
+  readonly isServing: boolean
+}
+
+/** With more pools, the overview is a list and no map. */
+const MAP_POOLS_MAX = 3
+/** Only so many sites in trouble are open. The others are the first rows. */
+const OPEN_MAX = 4
+/** The figures of a site are means of this time, or those of a small one would jump between 0 and 1. */
+const MEAN_MS = 10_000
+/** The agent's limit for the status `outage`. A site with fewer failures is not the reason for a red page. */
+const HURT_SHARE = 0.05
+
+export const hasManySites = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
+
+const samples = computed((): readonly TrafficSample[] => {
+  const newest = traffic.value
+  if (newest === undefined) return []
+  return past.value ? [newest] : [...minute.value.filter(({ atMs }) => atMs < newest.atMs), newest]
+})
+const newSamples = computed(() =>
+  samples.value.filter(({ atMs }) => atMs > (traffic.value?.atMs ?? 0) - MEAN_MS),
+)
+
+/** No mute holds while users are affected, or requests fail or wait. */
+export const mayMute = computed(
+  () =>
+    isLive.value &&
+    report.value?.summary.status === 'degraded' &&
+    newSamples.value.every(({ total }) => !isBad(total)),
+)
+
+/** A mute is for the words of a trouble. So it ends when one more server gets that trouble. */
+export function isMuted(title: string): boolean {
+  return mayMute.value && (mutes.value[title] ?? 0) > shownMinuteMs.value
+}
+
+/** A trouble names only the first of its servers. The others have the same note. */
+const mutedNotes = computed(() => {
+  if (report.value === undefined) return []
+  const { summary, alerts, pools } = report.value
+  const ids = [summary, ...alerts].filter(({ title }) => isMuted(title)).map(({ server }) => server)
+  return pools.flatMap(({ servers }) =>
+    servers.filter(({ id }) => ids.includes(id)).map(({ note }) => note),
+  )
+})
+
+/** The sites in trouble are first. A list of many is sorted by name, so that nothing jumps while all is well. */
+export const sites = computed((): readonly Site[] => {
+  const all = report.value?.pools.map(siteOf) ?? []
+  const rank = ({ level }: Site) => Math.min(LEVELS.indexOf(level), LEVELS.indexOf('well'))
+  const byName = (a: Site, b: Site) =>
+    hasManySites.value ? a.pool.title.localeCompare(b.pool.title, 'en', { numeric: true }) : 0
+  return all.sort((a, b) => (hasManySites.value ? rank(a) - rank(b) : 0) || byName(a, b))
+})
+export const openSite = computed(() => sites.value.find(({ pool }) => pool.name === place.value.site))
+/** The sites that fit the search. */
+export const foundSites = computed(() =>
+  sites.value.filter(({ pool }) => isFound(pool.title) || foundIn(pool).length > 0),
+)
+/** The sites that the list shows open. */
+export const troubledSites = computed(() =>
+  sites.value.filter(({ level }) => level === 'hurt' || level === 'look').slice(0, OPEN_MAX),
+)
+
+/** Returns the traffic of a pool in the last ten seconds. Undefined if it was not measured. */
+export function figuresOfPool(name: string): Figures | undefined {
+  const all = newSamples.value.flatMap(({ pools }) => pools[name] ?? [])
+  const newest = all.at(-1)
+  const mean = (part: 'requests' | 'failed') =>
+    all.reduce((sum, figures) => sum + figures[part], 0) / all.length
+  return newest && { ...newest, requests: mean('requests'), failed: mean('failed') }
+}
+
+export function titleOf(pool: string): string {
+  return report.value?.pools.find(({ name }) => name === pool)?.title ?? pool
+}
+
+export function nameOf({ container, name }: ReportServer): string {
+  return container?.name ?? name
+}
+
+/** Returns the servers that fit the search. */
+export function foundIn({ name, title, servers }: ReportPool): readonly ReportServer[] {
+  const hosts =
+    search.value === '' ? [] : (report.value?.routes.filter(({ pool }) => pool === name) ?? [])
+  if (isFound(title, ...hosts.map(({ host }) => host))) return servers
+  return servers.filter(({ name, address, note, member, container: box }) =>
+    isFound(name, address, note, member, box?.name, box?.project, box?.service, box?.image),
+  )
+}
+
+function siteOf(pool: ReportPool): Site {
+  const { servers, name } = pool
+  const { requests = 0, failed = 0, waiting = 0 } = figuresOfPool(name) ?? {}
+  const ready = isDown.value ? [] : servers.filter(({ state }) => state === 'ready')
+  const isBackedUp = ready.length > 0 && ready.every(({ isBackup }) => isBackup)
+  const isServing = ready.length > 0 && !isBackedUp && failed + waiting === 0
+  const site = (level: Site['level'], state: string) => ({ pool, level, state, isServing })
+  const bad = report.value?.summary.status === 'outage' ? 'hurt' : 'look'
+  const count = servers.length === 0 ? 'no server' : `${ready.length} of ${servers.length} in traffic`
+  if (waiting > 0)
+    return site(bad, `${ready.length === 0 ? 'no server, ' : ''}${amount(waiting)} waiting`)
+  if (failed > 0)
+    return site(
+      failed >= HURT_SHARE * requests ? bad : 'look',
+      `${ready.length === 0 ? 'no server, ' : ''}${shareText(failed / Math.max(failed, requests))}`,
+    )
+  if (isBackedUp) return site(bad, 'only the backup answers')
+  if (isDown.value) return site(bad, count)
+  const troubled = servers.filter(({ needsLook }) => needsLook)
+  // It stays in sight for a minute, or a small site would come and go with each request.
+  if (samples.value.some(({ pools }) => pools[name]?.failed))
+    return site('look', ready.length === 0 ? count : `${count}, requests failed in the last minute`)
+  if (troubled.length > 0)
+    return site(troubled.every(({ note }) => mutedNotes.value.includes(note)) ? 'muted' : 'look', count)
+  if (ready.length > 0) return site('well', count)
+  return site(pool.needsServer ? 'look' : 'idle', count)
+}
+
+function isBad({ failed, waiting }: Figures): boolean {
+  return failed + waiting > 0
+}
+
+/** A request can begin in one second and fail in the next. So "all" begins a little below 1. */
+function shareText(share: number): string {
+  if (share >= 0.95) return 'all requests fail'
+  return `${share < 0.01 ? 'under 1' : Math.round(share * 100)} % of requests fail`
+}

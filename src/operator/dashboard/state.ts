@@ -1,0 +1,96 @@
+/** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
+import { computed, signal } from '@preact/signals'
+import type {
+  FigureHistory,
+  Range,
+  Login,
+  ReportMoment,
+  HealthReport,
+  TrafficHistory,
+  TrafficSample,
+} from '../../cluster/api/index.ts'
+
+export const MINUTE_MS = 60_000
+export const HOUR_MS = 60 * MINUTE_MS
+
+/** `busy`: the agent has too many streams. `handover` and `stop`: the agent has said why it ends. */
+export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
+
+export const login = signal<Login>()
+/** Why the page has no key. Empty if it never had one. Undefined while it has one, or asks for one. */
+export const refusal = signal<string>()
+export const contact = signal<Contact>('connecting')
+/** The time of the agent's last event. */
+export const nowMs = signal(0)
+export const liveReport = signal<HealthReport>()
+export const liveTraffic = signal<TrafficSample>()
+/** The samples of the last minute. The newest is last. */
+export const minute = signal<readonly TrafficSample[]>([])
+export const seconds = signal<TrafficHistory['seconds']>([])
+export const hour = signal<TrafficHistory['hour']>([])
+
+/** The time that the user has chosen. Undefined: now. */
+export const wantedMs = signal<number>()
+/** The agent's answer about a chosen time. */
+export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
+
+/** The view below the summary. `site` is the name of a pool. Empty: the overview. */
+export interface Place {
+  readonly site?: string | undefined
+  readonly view?: 'hosts' | undefined
+}
+
+export const place = signal<Place>({})
+export const wantedRange = signal<Range>('10m')
+/** The data of the charts, or why there is none. Empty while the page asks for it. */
+export const charts = signal<{ readonly answer?: FigureHistory; readonly error?: string }>({})
+/** The troubles that somebody has muted in this browser, each with the end of that. */
+export const mutes = signal<Readonly<Record<string, number>>>({})
+export const search = signal('')
+/** The `id` of the server whose card is open. */
+export const opened = signal<string>()
+export const isDark = signal(false)
+export const isVisible = signal(true)
+
+export const report = computed(() => (past.value ? past.value.report : liveReport.value))
+export const sample = computed(() => (past.value ? past.value.traffic : liveTraffic.value))
+export const isDown = computed(() => report.value?.balancers[0]?.isDown === true)
+export const readyIds = computed(() => {
+  const servers = report.value?.pools.flatMap(pool => pool.servers) ?? []
+  return new Set(servers.filter(({ state }) => state === 'ready').map(({ id }) => id))
+})
+/** The sample can be older than the report. So this leaves out the figures that cannot be true any more. */
+export const traffic = computed((): TrafficSample | undefined => {
+  if (sample.value === undefined || isDown.value) return undefined
+  const { total: all, servers } = sample.value
+  const ready = Object.entries(servers ?? {}).filter(([id]) => readyIds.value.has(id))
+  return {
+    ...sample.value,
+    total: readyIds.value.size > 0 ? all : { ...all, answerMs: undefined, times: undefined },
+    servers: servers && Object.fromEntries(ready),
+  }
+})
+/** True in the first second of a trouble. The sample can lack a crashed server then, so the rates do not add up. */
+export const isTroubleNew = computed(() => {
+  const { status, sinceMs = 0 } = report.value?.summary ?? {}
+  return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
+})
+/** The class for figures of requests that fail or wait. */
+export const badClass = computed(() => (report.value?.summary.status === 'outage' ? 'hurt' : 'look'))
+export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
+/** `shownMs` in whole minutes, for views that need not change each second. */
+export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS) * MINUTE_MS)
+export const isLive = computed(() => wantedMs.value === undefined && contact.value === 'live')
+export const mayAct = computed(() => isLive.value && login.value?.role === 'operator')
+
+/** The range of the charts. It has the time that is shown. */
+export const range = computed(() => {
+  const isEarlier = past.value !== undefined && nowMs.value - past.value.atMs > 10 * MINUTE_MS
+  return isEarlier && wantedRange.value === '10m' ? '1h' : wantedRange.value
+})
+
+/** Tells whether one of the texts contains the search term. An empty term is in each text. */
+export function isFound(...texts: readonly (string | undefined)[]): boolean {
+  const wanted = search.value.trim().toLowerCase()
+  return texts.some(text => text?.toLowerCase().includes(wanted))
+}

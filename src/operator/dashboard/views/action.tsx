@@ -1,0 +1,109 @@
+import { useSignal } from '@preact/signals'
+import { useLayoutEffect, useRef } from 'preact/hooks'
+import type { ReportAction } from '../../../cluster/api/index.ts'
+import { shellQuote } from '../../../base/tools/format.ts'
+import { type AgentError, request } from '../drivers/agent.ts'
+import { isLive, mayAct } from '../state.ts'
+import { sentence } from '../words.ts'
+import { Command } from './text.tsx'
+
+interface Props extends Omit<ReportAction, 'path'> {
+  /** A function is called at each click. */
+  readonly path: string | (() => string)
+  /** The message after a success. Needed only if the page does not show the result. */
+  readonly done?: string
+  /** Says what will happen. The action then needs a second click. */
+  readonly question?: string
+  /** Asks for a reason first. If a guard refuses, the operator can give another one and go on. */
+  readonly takesReason?: boolean
+}
+
+/** A button with its command. Viewers see only the command. */
+export function Action({ label, command, method, path, done = '', question, takesReason }: Props) {
+  const state = useSignal<{ command?: string; text?: string; status?: number; isAsking?: boolean }>({})
+  const isBusy = useSignal(false)
+  const button = useRef<HTMLButtonElement>(null)
+  if (!isLive.value) return null
+  const { text, status, isAsking } = state.value.command === command ? state.value : {}
+  const isRefused = takesReason === true && status === 409
+  const run = async (reason = '') => {
+    if (isBusy.value) return
+    isBusy.value = true
+    const query = `${isRefused ? '&force=1' : ''}${reason && `&reason=${encodeURIComponent(reason)}`}`
+    button.current?.focus()
+    state.value = await request((typeof path === 'string' ? path : path()) + query, { method }).then(
+      () => ({ command, text: done }),
+      ({ message, status }: AgentError) => ({ command, text: sentence(message), status }),
+    )
+    isBusy.value = false
+  }
+  const hasForm = question !== undefined || takesReason === true
+  const isOpen = isAsking === true || isRefused
+  return (
+    <div class="action">
+      {mayAct.value ? (
+        <button
+          type="button"
+          ref={button}
+          aria-disabled={isBusy.value}
+          onClick={() => (hasForm ? (state.value = { command, isAsking: !isOpen }) : void run())}
+        >
+          {isOpen ? 'Cancel' : hasForm ? `${label}…` : label}
+        </button>
+      ) : (
+        <small>{label}</small>
+      )}
+      <Command text={command} />
+      <p role="status" class={status === undefined ? '' : 'look'}>
+        {isAsking ? question : text}
+      </p>
+      {isOpen && (
+        <Form
+          key={isRefused}
+          label={isRefused ? `${label} anyway` : label}
+          command={isRefused ? `${command} --force` : command}
+          reason={isRefused ? 'needed' : takesReason ? 'wanted' : 'none'}
+          run={reason => void run(reason)}
+        />
+      )}
+    </div>
+  )
+}
+
+interface FormProps {
+  readonly label: string
+  readonly command: string
+  readonly reason: 'needed' | 'wanted' | 'none'
+  readonly run: (reason: string) => void
+}
+
+/** A reason against a guard is typed anew, so that a second Enter forces nothing. */
+function Form({ label, command, reason, run }: FormProps) {
+  const typed = useSignal('')
+  const input = useRef<HTMLInputElement>(null)
+  useLayoutEffect(() => input.current?.focus(), [])
+  const submit = (event: Event) => {
+    event.preventDefault()
+    run(typed.value.trim())
+  }
+  return (
+    <form onSubmit={submit}>
+      {reason !== 'none' && (
+        <label>
+          {reason === 'needed' ? 'To go on all the same, give a reason' : 'Reason, for the history'}
+          <input
+            ref={input}
+            required={reason === 'needed'}
+            pattern=".*\S.*"
+            maxLength={200}
+            onInput={event => (typed.value = event.currentTarget.value)}
+          />
+        </label>
+      )}
+      <button type="submit">{label}</button>
+      {(typed.value || reason === 'needed') && (
+        <Command text={`${command} --reason ${typed.value ? shellQuote(typed.value) : '…'}`} />
+      )}
+    </form>
+  )
+}

@@ -1,0 +1,278 @@
+/** The card of one server. */
+import { computed, effect, signal } from '@preact/signals'
+import { useLayoutEffect, useRef } from 'preact/hooks'
+import type { HostReport, ReportContainer, ReportServer } from '../../../cluster/api/index.ts'
+import { toRawRequest } from '../../../cluster/api/raw-request.ts'
+import { formatBytes, shellQuote } from '../../../base/tools/format.ts'
+import { useAnswer } from '../drivers/polling.ts'
+import { hasManySites, isMuted, nameOf } from '../sites.ts'
+import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
+import { amount, percent, sentence, timeParts } from '../words.ts'
+import { Action } from './action.tsx'
+import { Evidence, Log } from './log.tsx'
+import { Text } from './text.tsx'
+
+type Service = HostReport['services'][number]
+
+interface Subject {
+  readonly server: ReportServer
+  readonly pool: string
+}
+
+const HOST_POLL_MS = 3_000
+/** On narrower screens the card covers the page. The same number is in page.css. */
+const WIDE = matchMedia('(min-width: 1201px)')
+const isWide = signal(WIDE.matches)
+WIDE.addEventListener('change', () => (isWide.value = WIDE.matches))
+
+/** The element that gets the focus back. Undefined if the card has opened by itself. */
+let opener: Element | undefined
+
+export const openServer = computed((): Subject | undefined => {
+  const id = opened.value
+  if (id === undefined) return undefined
+  const all = report.value?.pools.flatMap(({ name, servers }) =>
+    servers.map(server => ({ server, pool: name })),
+  )
+  // With `port: auto`, a restart changes the end of the id.
+  const similar = all?.filter(({ server }) => withoutPort(server.id) === withoutPort(id))
+  return similar?.length === 1 ? similar[0] : similar?.find(({ server }) => server.id === id)
+})
+export const openId = computed(() => openServer.value?.server.id)
+
+const worst = computed(() => {
+  const summary = liveReport.value?.summary
+  // The list of many sites has the trouble at its top, and needs the room.
+  if (summary === undefined || hasManySites.value || place.value.site || place.value.view)
+    return undefined
+  return summary.status === 'ok' || isMuted(summary.title) ? undefined : summary.server
+})
+// The worst server's card opens by itself. It replaces no other card: somebody may be about to click.
+effect(() => {
+  if (!isWide.value && opener === undefined) opened.value = undefined
+  if (!isWide.value || worst.value === undefined || openServer.peek()) return
+  opener = undefined
+  opened.value = worst.value
+})
+
+export function openCard(id: string): void {
+  opener = document.activeElement ?? document.body
+  if (openId.value === id) document.querySelector<HTMLElement>('.card')?.focus()
+  opened.value = id
+}
+
+export function closeCard(): void {
+  const row = document.querySelector(`[data-id="${CSS.escape(openId.value ?? '')}"]`)
+  const hadFocus = document.activeElement?.closest('.card')
+  opened.value = undefined
+  const back = opener?.isConnected && opener !== document.body ? opener : row
+  if (hadFocus && back instanceof HTMLElement) back.focus()
+  opener = undefined
+}
+
+/** Shows the details of one server. */
+export function Card({ server, pool }: Subject) {
+  const card = useRef<HTMLElement>(null)
+  useLayoutEffect(() => {
+    if (opener !== undefined) card.current?.focus()
+  }, [])
+  const title = report.value?.pools.find(({ name }) => name === pool)?.title
+  const usual = server.state === 'ready' ? `It takes requests for ${title}` : `It is ${server.state}`
+  return (
+    <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${nameOf(server)}`}>
+      <header>
+        <h2>{nameOf(server)}</h2>
+        <small>{server.address}</small>
+        <button type="button" title="Key: Esc" onClick={closeCard}>
+          Close
+        </button>
+      </header>
+      <p class="lead">
+        <Text text={sentence(server.sentence ?? (server.note || usual))} />
+      </p>
+      {server.container?.notes.map(note => (
+        <p key={note} class="hint look">
+          {sentence(note)}
+        </p>
+      ))}
+      {isLive.value ? (
+        <LiveParts server={server} pool={pool} />
+      ) : (
+        <>
+          <dl>
+            <Facts server={server} />
+          </dl>
+          <p class="hint">Only the live page has the log and the buttons.</p>
+        </>
+      )}
+    </section>
+  )
+}
+
+/** The parts that need the server's own agent. */
+function LiveParts({ server, pool }: Subject) {
+  const node = server.unreachable === undefined ? server.member : undefined
+  const { answer: host, error } = useAnswer(
+    'GET /v1/host',
+    node === undefined ? undefined : { node },
+    HOST_POLL_MS,
+  )
+  const service = host && serviceOf(host, { server, pool })
+  const supervised = service?.isDiscovered ? undefined : service
+  const whyNoLog =
+    server.member === undefined
+      ? 'HAProxy’s template lists this server itself. Muster cannot drain or restart it'
+      : (server.unreachable ?? error ?? (host && !supervised ? 'its agent does not run it' : undefined))
+  return (
+    <>
+      {server.member !== undefined && (server.address !== undefined || !server.container) && (
+        <Drain server={server} pool={pool} />
+      )}
+      {node && supervised && (
+        <Action
+          label="Restart"
+          command={`muster restart ${shellQuote(supervised.name)} --on ${shellQuote(node)}`}
+          method="POST"
+          path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
+          done="The restart is ordered. The last server of a pool may wait for another one."
+        />
+      )}
+      <dl>
+        <Facts server={server} />
+        {host && <Resources host={host} service={server.container ? undefined : service} />}
+      </dl>
+      {node && supervised && (
+        <Log
+          node={node}
+          service={supervised.name}
+          startedAtMs={supervised.startedAtMs}
+          errorLine={server.errorLine}
+        />
+      )}
+      {server.container && <EngineCommands {...server.container} />}
+      {whyNoLog && !server.container && (
+        <p class="hint">{sentence(server.member ? `No log and no restart: ${whyNoLog}` : whyNoLog)}</p>
+      )}
+      {login.value?.role === 'viewer' && (
+        <p class="hint">
+          This key can only read. <code>muster dashboard</code> prints a link with buttons.
+        </p>
+      )}
+      <Evidence name={nameOf(server)} />
+    </>
+  )
+}
+
+function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
+  const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
+  const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
+  if (state === 'drained' && undoInPool) return <Action {...undoInPool} /> // drains in other pools stay
+  if (state === 'drained')
+    return (
+      <Action
+        label="Take it back"
+        command={`muster drain --undo ${shellQuote(name)}`}
+        method="DELETE"
+        path={toRawRequest('DELETE /v1/drain', { server: name }).path}
+      />
+    )
+  if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
+  const pools =
+    report.value?.pools.filter(({ servers }) => servers.some(server => server.name === name)) ?? []
+  return (
+    <Action
+      label="Drain"
+      command={`muster drain ${shellQuote(name)}${pools.length > 1 ? ` --pool ${shellQuote(pool)}` : ''}`}
+      method="POST"
+      path={pathInPool}
+      takesReason
+    />
+  )
+}
+
+/** Others have started the container, so its log and its restart are Docker's. */
+function EngineCommands({ name, host }: ReportContainer) {
+  return (
+    <>
+      <h3>Log and restart, on {host}</h3>
+      <pre class="lines">{`docker logs --tail 50 ${shellQuote(name)}\ndocker restart ${shellQuote(name)}`}</pre>
+    </>
+  )
+}
+
+function Facts({ server: { id, container, weight, isBackup } }: { server: ReportServer }) {
+  const { requests = 0, failed = 0, answerMs, times } = traffic.value?.servers?.[id] ?? {}
+  const none =
+    traffic.value?.servers?.[id] === undefined && readyIds.value.has(id) ? 'not measured' : 'none'
+  const rates = [`${amount(requests)}/s`, failed > 0 ? `${amount(failed)}/s fail` : 'no errors']
+  const time = (ms: number) => timeParts(ms).join('')
+  return (
+    <>
+      <Fact name="Requests" parts={requests + failed > 0 ? rates : [none]} />
+      <Fact
+        name="Answers"
+        parts={
+          times
+            ? [`median ${time(times.medianMs)}`, `95 % within ${time(times.p95Ms)}`]
+            : [answerMs !== undefined && `mean ${time(answerMs)}`]
+        }
+      />
+      <Fact name="Share" parts={[isBackup && 'backup', weight !== undefined && `weight ${weight}`]} />
+      <Fact name="Host" parts={[container?.host]} />
+      <Fact name="Compose" parts={[container?.project, container?.service]} />
+      <Fact name="Image" parts={[container?.image]} />
+      <Fact name="Health" parts={[container?.health]} />
+    </>
+  )
+}
+
+function Resources({ host, service }: { host: HostReport; service: Service | undefined }) {
+  const { cpu, memoryBytes, diskFreeBytes, version, directory } = service ?? {}
+  const { memory, disk } = host
+  const isOtherDisk =
+    diskFreeBytes !== undefined && formatBytes(diskFreeBytes) !== formatBytes(disk.freeBytes)
+  return (
+    <>
+      <Fact name="Version" parts={[version]} />
+      <Fact name="Folder" parts={[directory]} />
+      <Fact
+        name="Processor"
+        parts={[cpu !== undefined && `${percent(cpu)} of a core`, `host ${percent(host.cpu)}`]}
+      />
+      <Fact
+        name="Memory"
+        parts={[
+          memoryBytes !== undefined && formatBytes(memoryBytes),
+          `host ${formatBytes(memory.usedBytes)} of ${formatBytes(memory.totalBytes)}`,
+        ]}
+      />
+      <Fact
+        name="Disk"
+        parts={[
+          isOtherDisk && `service ${formatBytes(diskFreeBytes)} free`,
+          `${isOtherDisk ? 'host ' : ''}${formatBytes(disk.freeBytes)} free`,
+        ]}
+      />
+    </>
+  )
+}
+
+function Fact({ name, parts }: { name: string; parts: readonly (string | false | undefined)[] }) {
+  if (!parts.some(Boolean)) return null
+  return (
+    <>
+      <dt>{name}</dt>
+      <dd>{parts.filter(Boolean).join(' · ')}</dd>
+    </>
+  )
+}
+
+function serviceOf({ services }: HostReport, { server, pool }: Subject): Service | undefined {
+  const inPool = services.filter(service => service.pool === pool)
+  const exact = inPool.find(({ port }) => server.id.endsWith(`:${port}`))
+  return exact ?? (inPool.length === 1 ? inPool[0] : undefined)
+}
+
+function withoutPort(id: string): string {
+  return id.replace(/:\d+$/, '')
+}

@@ -1,0 +1,174 @@
+/** A chart with a scale. The pointer, a finger or the arrow keys choose a time, and all charts show it. */
+import { computed, signal } from '@preact/signals'
+import type { FigurePoint } from '../../../cluster/api/index.ts'
+import { charts, MINUTE_MS, past, place, range, report } from '../state.ts'
+import { clock, DAY_MS, moment } from '../words.ts'
+
+export type Line = 'requests' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
+
+interface Props {
+  readonly title: string
+  /** The first line is the main one. */
+  readonly lines: readonly Line[]
+  readonly format: (value: number) => string
+  /** The class for values that are a trouble. They are drawn as bars. Empty for other values. */
+  readonly tone: string
+}
+
+/** The size of the picture in its own units. */
+const [WIDTH, HEIGHT] = [1000, 100]
+
+/** The time that somebody points at. */
+const pointedMs = signal<number>()
+for (const choice of [place, range]) choice.subscribe(() => (pointedMs.value = undefined))
+
+/** The times of the left and the right edge. The first minutes of a new site fill the whole width. */
+const span = computed(() => {
+  const { fromMs = 0, untilMs = 1, range, series } = charts.value.answer ?? {}
+  const firstMs = range === '10m' ? (series?.points[0]?.atMs ?? fromMs) : fromMs
+  return { fromMs: Math.max(fromMs, Math.min(firstMs, untilMs - MINUTE_MS)), untilMs }
+})
+
+/** The step that somebody points at. It has no `point` in a gap. */
+export const pointed = computed(() => {
+  const [atMs, series] = [pointedMs.value, charts.value.answer?.series]
+  if (atMs === undefined || series === undefined) return undefined
+  const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
+  return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
+})
+
+/** The scale begins at 0, so that noise looks small. The dotted mark is the start of the trouble. */
+export function Chart({ title, lines, format, tone }: Props) {
+  const { points = [], stepMs = 1 } = charts.value.answer?.series ?? {}
+  const { fromMs, untilMs } = span.value
+  const most = Math.max(0, ...points.flatMap(point => lines.map(line => point[line] ?? 0)))
+  const top = roundUp(most)
+  const xOf = (atMs: number) => Math.round((WIDTH * (atMs - fromMs)) / (untilMs - fromMs))
+  const yOf = (value: number) => (HEIGHT * (1 - value / top)).toFixed(1)
+  const mark = (atMs: number | undefined, name: string) =>
+    atMs !== undefined && atMs >= fromMs && <path class={name} d={`M${xOf(atMs)} 0V${HEIGHT}`} />
+  const runsOf = (line: Line) =>
+    runsIn(points, line, stepMs).map(run =>
+      run.map(point => [
+        Math.min(WIDTH, Math.max(0, xOf(point.atMs + stepMs / 2))),
+        yOf(tone ? 0 : (point[line] ?? 0)),
+      ]),
+    )
+  const point = ({ currentTarget, clientX }: PointerEvent) => {
+    const { left, width } = (currentTarget as Element).getBoundingClientRect()
+    pointedMs.value = within(fromMs + ((clientX - left) / width) * (untilMs - fromMs))
+  }
+  const move = (event: KeyboardEvent) => {
+    const steps = { ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -1e6, End: 1e6 }[
+      event.key
+    ]
+    if (steps === undefined) return
+    event.preventDefault()
+    pointedMs.value = within((pointedMs.value ?? points.at(-1)?.atMs ?? untilMs) + steps * stepMs)
+  }
+  const [main = 'requests'] = lines
+  const value = pointed.value?.point?.[main]
+  const bars = points
+    .filter(point => tone && point[main])
+    .map(
+      ({ atMs, [main]: value = 0 }) =>
+        `M${xOf(atMs)} ${HEIGHT}V${yOf(value)}H${Math.min(WIDTH, xOf(atMs + stepMs))}V${HEIGHT}z`,
+    )
+  // In the first minutes, two labels without seconds could be the same.
+  const label = (atMs: number) =>
+    hasDays() ? moment(atMs, true) : clock(atMs).slice(0, untilMs - fromMs < 5 * MINUTE_MS ? 8 : 5)
+  return (
+    <div class="chart">
+      <small class="top-value">{most > 0 && format(top)}</small>
+      <svg
+        viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
+        preserveAspectRatio="none"
+        role="slider"
+        tabindex={0}
+        aria-label={`${title} over time`}
+        aria-valuemin={fromMs}
+        aria-valuemax={untilMs}
+        aria-valuenow={pointedMs.value ?? untilMs}
+        aria-valuetext={
+          pointed.value
+            ? `${pointed.value.time}: ${value === undefined ? 'not known' : format(value)}`
+            : 'now'
+        }
+        onPointerDown={point}
+        onPointerMove={point}
+        onPointerLeave={({ pointerType }) => pointerType === 'mouse' && (pointedMs.value = undefined)}
+        onBlur={() => (pointedMs.value = undefined)}
+        onKeyDown={move}
+      >
+        <path class="grid" d={`${most > 0 ? `M0 0H${WIDTH}` : ''}M0 ${HEIGHT}H${WIDTH}`} />
+        <path
+          class="gap"
+          d={gapsIn(points, stepMs)
+            .map(([from, to]) => `M${xOf(from)} 0H${xOf(to)}V${HEIGHT}H${xOf(from)}z`)
+            .join('')}
+        />
+        <path
+          class="area"
+          d={runsOf(main)
+            .map(run => `M${run[0]?.[0]} ${HEIGHT}L${run.join(' ')}V${HEIGHT}z`)
+            .join('')}
+        />
+        {lines.map(line => (
+          <path
+            key={line}
+            class={line === main ? 'line' : 'line second'}
+            d={runsOf(line)
+              .map(run => `M${run.join(' ')}h0`)
+              .join('')}
+          />
+        ))}
+        <path class={`bars ${tone}`} d={bars.join('')} />
+        {mark(report.value?.summary.sinceMs, 'since')}
+        {mark(pointedMs.value ?? past.value?.atMs, 'pointer')}
+      </svg>
+      {charts.value.answer && (
+        <small class="axis">
+          <span>{label(fromMs)}</span>
+          <span>{label((fromMs + untilMs) / 2)}</span>
+          <span>now</span>
+        </small>
+      )}
+    </div>
+  )
+}
+
+function hasDays(): boolean {
+  return span.value.untilMs - span.value.fromMs > DAY_MS / 2
+}
+
+function within(atMs: number): number {
+  return Math.round(Math.min(span.value.untilMs - 1, Math.max(span.value.fromMs, atMs)))
+}
+
+/** Splits the points at each step without a value. */
+function runsIn(points: readonly FigurePoint[], line: Line, stepMs: number): FigurePoint[][] {
+  const runs: FigurePoint[][] = []
+  for (const point of points.filter(point => point[line] !== undefined)) {
+    const run = runs.at(-1) ?? []
+    if (point.atMs - (run.at(-1)?.atMs ?? -Infinity) < 1.5 * stepMs) run.push(point)
+    else runs.push([point])
+  }
+  return runs
+}
+
+/** Returns the times of which nothing is known. The newest two steps may only be late. */
+function gapsIn(points: readonly FigurePoint[], stepMs: number): (readonly [number, number])[] {
+  const { fromMs, untilMs } = span.value
+  const starts = [...points.map(({ atMs }) => atMs), untilMs - 2 * stepMs]
+  return starts
+    .map((atMs, index) => [Math.max(fromMs, (starts[index - 1] ?? 0) + stepMs), atMs] as const)
+    .filter(([from, to]) => to - from >= stepMs)
+}
+
+/** Returns the next round number, such as 150, 200 or 300. */
+function roundUp(value: number): number {
+  if (value <= 1) return 1
+  const unit = 10 ** Math.floor(Math.log10(value))
+  const steps = [1, 1.5, 2, 3, 4, 6, 8].map(step => step * unit).filter(Number.isInteger)
+  return steps.find(step => step >= value) ?? 10 * unit
+}

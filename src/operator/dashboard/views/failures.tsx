@@ -1,0 +1,178 @@
+/** The requests that have failed, with their status, path and server, and those that were slow. */
+import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
+import { formatCount } from '../../../base/tools/format.ts'
+import { RANGE_POLL_MS, useAnswer } from '../drivers/polling.ts'
+import { nameOf, openSite, sites, titleOf } from '../sites.ts'
+import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
+import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
+import { useFirst } from './lists.tsx'
+
+const ROWS_SHOWN = 5
+/** Requests whose last one is older get no colour. */
+const NEW_MS = 15_000
+
+/** Failed requests that differ only in their server. */
+type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
+
+/** @param pool undefined: of all sites */
+export function Failures({ pool }: { pool: string | undefined }) {
+  const query = past.value ? undefined : { range: range.value, pool }
+  const { answer, error } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS[range.value])
+  const isMissed = pool !== undefined || (charts.value.answer?.series.failed ?? 0) > 0
+  if (error !== undefined)
+    return isMissed ? (
+      <p class="failures hint">Which requests fail is not known: {sentence(error)}</p>
+    ) : null
+  if (answer === undefined) return null
+  return (
+    <>
+      <Failed answer={answer} />
+      <Slow answer={answer} />
+    </>
+  )
+}
+
+function Slow({ answer }: { answer: FailureList }) {
+  const [shown, more] = useFirst(answer.slow ?? [], ROWS_SHOWN)
+  if (shown.length === 0) return null
+  const hasSites = !openSite.value && sites.value.length > 1
+  return (
+    <section class="failures">
+      <table>
+        <caption>
+          <h2>The slowest answers in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}</h2>
+        </caption>
+        <thead>
+          <tr>
+            <th>Mean</th>
+            <th>Request</th>
+            <th class="n">Count</th>
+            <th class="n">Longest</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ pool, method, path, count, meanMs, maxMs }, index) => (
+            <tr key={index}>
+              <td>{timeParts(meanMs).join('')}</td>
+              <td>
+                <code>
+                  {method} {path}
+                </code>{' '}
+                {hasSites && <small>{titleOf(pool)}</small>}
+              </td>
+              <td class="n">{count.toLocaleString('en')}</td>
+              <td class="n">{timeParts(maxMs).join('')}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+function Failed({ answer }: { answer: FailureList }) {
+  const [shown, more] = useFirst(kindsOf(answer), ROWS_SHOWN)
+  if (answer.failed + shown.length === 0) return null
+  const hasSites = !openSite.value && sites.value.length > 1
+  return (
+    <section class="failures">
+      <table>
+        <caption>
+          <h2>
+            {formatCount(Math.max(answer.failed, ...shown.map(({ count }) => count)), 'request')} failed
+            in the last {RANGE_NAMES[answer.range].replace(/^1 /, '')}
+          </h2>
+        </caption>
+        <thead class={shown.length === 0 ? 'unseen' : ''}>
+          <tr>
+            <th>Status</th>
+            <th>Request</th>
+            <th>Server</th>
+            <th class="n">Count</th>
+            <th class="n">Last</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map((kind, index) => (
+            <tr key={index}>
+              <td>
+                <Status {...kind} />
+              </td>
+              <td>
+                <code>
+                  {kind.method} {kind.path}
+                </code>{' '}
+                <small>
+                  {hasSites && `${titleOf(kind.pool)}: `}
+                  {kind.what}
+                </small>
+              </td>
+              <td title={kind.servers.join(', ')}>{serversText(kind.servers, 4)}</td>
+              <td class="n">{kind.count.toLocaleString('en')}</td>
+              <td class="n">
+                <small>{moment(kind.lastMs, shownMinuteMs.value - kind.lastMs > DAY_MS / 2)}</small>
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+      {answer.others > 0 && (
+        <p class="hint">Not in the list: {formatCount(answer.others, 'request')}.</p>
+      )}
+    </section>
+  )
+}
+
+/** Shows the few kinds of requests of a site that have failed in the last minute. */
+export function NewFailures({ pool, count }: { pool: string; count: number }) {
+  const query = past.value ? undefined : ({ range: '10m', pool } as const)
+  const { answer } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS['10m'])
+  const kinds = kindsOf(answer).filter(({ lastMs }) => shownMs.value - lastMs < 60_000)
+  if (kinds.length === 0) return null
+  return (
+    <ul class="new-failures" aria-label="Failed requests">
+      {kinds.slice(0, count).map((kind, index) => (
+        <li key={index} title={`${kind.what}: ${kind.servers.join(', ')}`}>
+          <Status {...kind} />
+          <code>
+            {kind.method} {kind.path}
+          </code>
+          <small>{kind.servers.length > 0 ? serversText(kind.servers, 1) : kind.what}</small>
+          <span>{kind.count.toLocaleString('en')}×</span>
+        </li>
+      ))}
+    </ul>
+  )
+}
+
+function Status({ status, lastMs }: Kind) {
+  return <b class={shownMs.value - lastMs < NEW_MS ? badClass.value : ''}>{status ?? 'none'}</b>
+}
+
+function serversText(names: readonly string[], countMax: number): string {
+  const more = names.length > countMax ? ` and ${names.length - countMax} more` : ''
+  return names.length === 0 ? 'none' : `${names.slice(0, countMax).join(', ')}${more}`
+}
+
+/** The most frequent kind is first. */
+function kindsOf(list: FailureList | undefined): Kind[] {
+  const kinds = new Map<string, Kind>()
+  for (const { server, ...failed } of list?.requests ?? []) {
+    const { pool, status, what, method, path } = failed
+    const key = JSON.stringify([pool, status, what, method, path])
+    const { count = 0, lastMs = 0, servers = [] } = kinds.get(key) ?? {}
+    const known = report.value?.pools
+      .find(({ name }) => name === pool)
+      ?.servers.find(({ name }) => name === server)
+    const names = server === undefined ? servers : [...servers, known ? nameOf(known) : server]
+    kinds.set(key, {
+      ...failed,
+      count: count + failed.count,
+      lastMs: Math.max(lastMs, failed.lastMs),
+      servers: names.toSorted(),
+    })
+  }
+  return [...kinds.values()].sort((a, b) => b.count - a.count)
+}

@@ -1,0 +1,182 @@
+/** The four figures of all sites, or of the open one, each with its chart. */
+import { useSignal } from '@preact/signals'
+import type { ComponentChildren } from 'preact'
+import type { Range } from '../../../cluster/api/index.ts'
+import { formatDuration } from '../../../base/tools/format.ts'
+import { linkTo } from '../drivers/address.ts'
+import { rateBefore } from '../rate-before.ts'
+import { figuresOfPool, hasManySites, openSite } from '../sites.ts'
+import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
+import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
+import { Chart, type Line, pointed } from './chart.tsx'
+import { Mark } from './mark.tsx'
+
+const rate = (value: number): [string, string] => [amount(value), '/s']
+const count = (value: number): [string, string] => [amount(value), '']
+
+/** Shows the figures of the traffic. While somebody points at a chart, they are those of that time. */
+export function Figures() {
+  const site = openSite.value
+  const now = site ? figuresOfPool(site.pool.name) : traffic.value?.total
+  const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
+  const { medianMs, p95Ms } = shown ?? {}
+  const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.answerMs
+  const isTall = site !== undefined || range.value !== '10m'
+  const windowMs = pointed.value ? 0 : (now?.times?.windowMs ?? 0)
+  const slowest =
+    p95Ms === undefined
+      ? undefined
+      : `95 % within ${timeParts(p95Ms).join('')}${windowMs > 60_000 ? `, in ${formatDuration(windowMs)}` : ''}`
+  return (
+    <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
+      <Heading />
+      <div class="figures">
+        <Figure title="Requests" lines={['requests']} value={shown?.requests} parts={rate}>
+          {usualText()}
+        </Figure>
+        <Figure title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isTrouble>
+          {failedText()}
+        </Figure>
+        <Figure
+          title={meanMs === undefined ? 'Answer time, median' : 'Answer time, mean'}
+          lines={['medianMs', 'p95Ms']}
+          value={medianMs ?? meanMs}
+          parts={timeParts}
+          more={slowest}
+        >
+          {slowest ??
+            (now === undefined ? 'not measured' : meanMs === undefined && 'no answer was timed')}
+        </Figure>
+        <Figure
+          title="Waiting for a server"
+          lines={['waiting']}
+          value={shown?.waiting}
+          parts={count}
+          isTrouble
+        >
+          {waitingText()}
+        </Figure>
+      </div>
+    </section>
+  )
+}
+
+/** Says whose figures these are, and what they lack. */
+function Heading() {
+  const site = openSite.value
+  const { balancers = [] } = report.value ?? {}
+  const { answer, error } = charts.value
+  const missing = sample.value?.missing ?? answer?.missing ?? []
+  const lacks = [
+    ...missing.map(({ name, why }) => `Without ${name}: ${why}`),
+    ...(error === undefined ? [] : [`No charts: ${error}`]),
+  ]
+  const together = balancers.length > 1 && missing.length === 0
+  const { notes = [] } = answer ?? {}
+  const showsNotes = useSignal(false)
+  return (
+    <header>
+      {site && (
+        <h2 class={site.level}>
+          <a href={linkTo({})}>{hasManySites.value ? 'All sites' : 'Overview'}</a>
+          <span aria-hidden="true">/</span>
+          {(site.level === 'hurt' || site.level === 'look') && <Mark shape="look" />}
+          <b>{site.pool.title}</b>
+        </h2>
+      )}
+      <small>
+        <span class="look">{lacks.map(sentence).join(' ')} </span>
+        {together && `${balancers.length === 2 ? 'Both' : 'All'} balancers together. `}
+        {notes.length > 0 && (
+          <button
+            type="button"
+            class="mute"
+            aria-expanded={showsNotes.value}
+            onClick={() => (showsNotes.value = !showsNotes.value)}
+          >
+            These figures are not complete
+          </button>
+        )}
+      </small>
+      <div class="ranges" role="group" aria-label="The time that the charts show">
+        {Object.entries(RANGE_NAMES).map(([name, label]) => (
+          <button
+            key={name}
+            type="button"
+            aria-pressed={range.value === name}
+            onClick={() => (wantedRange.value = name as Range)}
+          >
+            {label}
+          </button>
+        ))}
+      </div>
+      {showsNotes.value && notes.length > 0 && <p class="hint">{notes.join(' ')}</p>}
+    </header>
+  )
+}
+
+interface FigureProps {
+  readonly title: string
+  readonly lines: readonly Line[]
+  readonly value: number | undefined
+  readonly parts: (value: number) => [number: string, unit: string]
+  /** True if each value above 0 is a trouble. */
+  readonly isTrouble?: boolean
+  /** Stands beside the time that somebody points at. */
+  readonly more?: string | undefined
+  readonly children: ComponentChildren
+}
+
+function Figure({ title, lines, value, parts, isTrouble, more, children }: FigureProps) {
+  const [number, unit] = value === undefined ? ['–', ''] : parts(value)
+  const { time, point } = pointed.value ?? {}
+  const then = [time, point ? point.isPartial && 'partly known' : 'not known', more]
+  return (
+    <div>
+      <h2>{title}</h2>
+      <b class={isTrouble && value ? badClass.value : ''}>
+        {number}
+        <small>{unit}</small>
+      </b>
+      <Chart
+        title={title}
+        lines={lines}
+        format={value => parts(value).join('')}
+        tone={isTrouble ? badClass.value : ''}
+      />
+      <small class={time ? 'pointed' : ''}>{time ? then.filter(Boolean).join(' · ') : children}</small>
+    </div>
+  )
+}
+
+function usualText(): string {
+  const { points = [], stepMs = 0 } = charts.value.answer?.series ?? {}
+  const before = rateBefore({ points, stepMs }, report.value?.summary.sinceMs ?? 0)
+  if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the trouble`
+  return inRange(
+    `mean ${amount(points.reduce((sum, { requests }) => sum + requests, 0) / points.length)}/s`,
+  )
+}
+
+function failedText(): string {
+  const { failed = 0 } = charts.value.answer?.series ?? {}
+  return inRange(failed > 0 ? failed.toLocaleString('en') : 'none')
+}
+
+function waitingText(): string {
+  const { points = [] } = charts.value.answer?.series ?? {}
+  const most = Math.max(0, ...points.map(({ waiting }) => waiting))
+  return inRange(most > 0 ? `up to ${amount(most)}` : 'none')
+}
+
+/** Adds the time that was measured. It is shorter than the range if that has gaps. */
+function inRange(text: string): string {
+  const { answer } = charts.value
+  if (answer === undefined || past.value) return ''
+  const knownMs = answer.series.points.length * answer.series.stepMs
+  if (knownMs === 0) return 'not measured'
+  const [first] = answer.series.points
+  if (knownMs > 0.97 * (answer.untilMs - answer.fromMs))
+    return `${text} in ${RANGE_NAMES[answer.range]}`
+  return `${text} in ${formatDuration(Math.min(knownMs, answer.untilMs - (first?.atMs ?? 0)))}${answer.range === '10m' ? '' : ' measured'}`
+}

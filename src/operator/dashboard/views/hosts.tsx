@@ -1,0 +1,137 @@
+/** Shows the hosts, shared addresses, providers and log sinks. */
+import type { ReportAddress, ReportProvider, SinkReport } from '../../../cluster/api/index.ts'
+import { formatCount } from '../../../base/tools/format.ts'
+import { useAnswer } from '../drivers/polling.ts'
+import { titleOf } from '../sites.ts'
+import { badClass, isFound, past } from '../state.ts'
+import { sentence } from '../words.ts'
+import { useFirst } from './lists.tsx'
+import { Mark } from './mark.tsx'
+import { Text } from './text.tsx'
+
+const HOSTS_POLL_MS = 5_000
+const HOSTS_SHOWN = 30
+const PROVIDERS_SHOWN = 6
+const SINKS_SHOWN = 4
+
+/** Lists the members. Those that have failed are first. */
+export function Hosts() {
+  const { answer, error } = useAnswer('GET /v1/hosts', past.value ? undefined : {}, HOSTS_POLL_MS)
+  const found = (answer?.hosts ?? [])
+    .filter(({ name, address, version }) => isFound(name, address, version))
+    .sort((a, b) => Number(b.status === 'failed') - Number(a.status === 'failed'))
+  const [shown, more] = useFirst(found, HOSTS_SHOWN)
+  if (past.value) return <p class="hint">Only the live page has the list of hosts.</p>
+  if (error !== undefined) return <p class="hint">The hosts are not known: {sentence(error)}</p>
+  if (answer && found.length === 0) return <p class="hint">No host is found.</p>
+  return (
+    <section class="host-rows">
+      <table>
+        <thead>
+          <tr>
+            <th>Host</th>
+            <th>Address</th>
+            <th>Role</th>
+            <th>Muster</th>
+            <th class="n">In traffic</th>
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ name, address, status, role, version, servers, ready, note }) => (
+            <tr key={name}>
+              <td class={status === 'failed' ? 'look' : ''}>
+                <Mark shape={status === 'alive' ? 'ready' : 'out'} />
+                <b>{name}</b>{' '}
+                <small>{[status !== 'alive' && status, note].filter(Boolean).join(', ')}</small>
+              </td>
+              <td>{address}</td>
+              <td>{role}</td>
+              <td>{version ?? <small>not known</small>}</td>
+              <td class="n">{servers > 0 ? `${ready} of ${servers}` : <small>–</small>}</td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+/** Lists the sources of servers. Those with a problem are first. */
+export function Providers({ providers }: { providers: readonly ReportProvider[] }) {
+  const found = providers
+    .filter(({ name, list, pool }) => isFound(name, list, pool))
+    .sort((a, b) => Number(a.state === 'ok') - Number(b.state === 'ok'))
+  const [shown, more] = useFirst(found, PROVIDERS_SHOWN)
+  if (found.length === 0) return null
+  return (
+    <section class="shared providers">
+      <h2>Providers</h2>
+      {shown.map(({ name, list, pool, state, servers, note }, index) => (
+        <div class="job" key={index}>
+          <b class={state === 'ok' ? '' : 'look'}>
+            {name} {list}
+          </b>
+          <small>
+            {formatCount(servers, 'server')}
+            {pool !== undefined && ` for ${titleOf(pool)}`}
+            {note && `; ${note}`}
+          </small>
+        </div>
+      ))}
+      {more}
+    </section>
+  )
+}
+
+/** Shows who holds each shared address, and who could. */
+export function SharedAddresses({ addresses }: { addresses: readonly ReportAddress[] }) {
+  if (addresses.length === 0) return null
+  return (
+    <section class="shared">
+      <h2>{addresses.length === 1 ? 'Shared address' : 'Shared addresses'}</h2>
+      {addresses.map(({ ip, active, balancers, notes }) => (
+        <div class="job" key={ip}>
+          <b class={active.length === 1 ? '' : badClass.value}>
+            {ip} {active.length === 0 ? 'has no active balancer' : `is on ${active.join(' and on ')}`}
+          </b>
+          {balancers.map(({ name, role, note, needsLook }) => (
+            <small key={name} class={needsLook ? 'look' : ''}>
+              {name}: {role}, {note}
+            </small>
+          ))}
+          {notes.map(note => (
+            <small key={note} class="look">
+              <Text text={note} />
+            </small>
+          ))}
+        </div>
+      ))}
+    </section>
+  )
+}
+
+/** Shows how far each sink of `log.ship` is behind on each host. The worst is first. */
+export function Sinks({ sinks }: { sinks: readonly SinkReport[] }) {
+  // Less than a second does not count, or the lines would change places all the time.
+  const seconds = ({ behindMs }: SinkReport) => Math.floor(behindMs / 1_000)
+  const found = sinks
+    .filter(({ sink, host }) => isFound(sink, host))
+    .sort((a, b) => Number(b.needsLook) - Number(a.needsLook) || seconds(b) - seconds(a))
+  const [shown, more] = useFirst(found, SINKS_SHOWN)
+  if (found.length === 0) return null
+  return (
+    <section class="shared sinks">
+      <h2>Log sinks</h2>
+      {shown.map(({ sink, host, needsLook, note }) => (
+        <div class="job" key={`${sink} ${host}`}>
+          <b class={needsLook ? 'look' : ''}>
+            {sink} on {host}
+          </b>
+          <small>{note}</small>
+        </div>
+      ))}
+      {more}
+    </section>
+  )
+}

@@ -1,0 +1,205 @@
+/** The lists of running jobs, of the last changes, of labels without effect, and of the routes. */
+import { useSignal } from '@preact/signals'
+import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
+import { toRawRequest } from '../../../cluster/api/raw-request.ts'
+import { formatDuration } from '../../../base/tools/format.ts'
+import { figuresOfPool, openSite, titleOf } from '../sites.ts'
+import { badClass, isFound, isLive, past, report, shownMinuteMs, wantedMs } from '../state.ts'
+import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
+import { Action } from './action.tsx'
+import { Mark } from './mark.tsx'
+import { Text } from './text.tsx'
+
+const CHANGES_SHOWN = 5
+const ROUTES_SHOWN = 8
+const LABELS_SHOWN = 3
+/** `muster doctor` warns of a certificate from this time on, too. */
+const CERTIFICATE_WARNING_MS = 14 * DAY_MS
+
+/** Lists the drains, restarts and deploys that run. */
+export function Jobs({ jobs }: { jobs: readonly ReportJob[] }) {
+  return (
+    <section class="jobs">
+      <h2>{past.value ? 'Running then' : 'Running now'}</h2>
+      {jobs.length === 0 && <small>No drain, restart or deploy</small>}
+      {jobs.map(({ title, note, progress, stop }) => (
+        <div class="job" key={title}>
+          <b>{title}</b>
+          {progress !== undefined && <progress value={progress} aria-label={title} />}
+          <small>{note}</small>
+          {stop && <Action {...stop} />}
+        </div>
+      ))}
+    </section>
+  )
+}
+
+/** Lists the last changes that match the search term. */
+export function Changes({ changes }: { changes: readonly ReportChange[] }) {
+  const found = changes.filter(({ what, why, who }) => isFound(what, why, who))
+  const [shown, more] = useFirst(found, CHANGES_SHOWN)
+  return (
+    <section class="changes">
+      <h2>Last changes</h2>
+      {found.length === 0 && <small>None</small>}
+      <ol>
+        {shown.map(({ atMs, what, why, who, isTrouble }, index) => (
+          <li key={index}>
+            <button
+              type="button"
+              title="Show the page at this time"
+              onClick={() => (wantedMs.value = Math.ceil(atMs))}
+            >
+              {clock(atMs, shownMinuteMs.value)}
+            </button>
+            <div title={`${what} ${why}`}>
+              <span class={isTrouble ? 'look' : ''}>
+                <Text text={what} />
+              </span>{' '}
+              <small>{why}</small>
+            </div>
+            <small>{who}</small>
+          </li>
+        ))}
+      </ol>
+      {more}
+      <RollBack />
+    </section>
+  )
+}
+
+function RollBack() {
+  const { lastApply, node, balancers = [] } = report.value ?? {}
+  if (lastApply === undefined || !isLive.value || openSite.value) return null
+  const { generation, atMs, who } = lastApply
+  const others = balancers.length > 1 ? ' Other balancers keep theirs.' : ''
+  return (
+    <div class="last-apply">
+      <small>
+        {who} changed the settings of {node} at {moment(atMs, true)}.
+      </small>
+      <Action
+        key={generation}
+        label="Roll back"
+        command="muster rollback"
+        method="DELETE"
+        path={toRawRequest('DELETE /v1/apply', { generation }).path}
+        question={`${node} returns to its earlier balancer settings, until the next muster apply.${others} Services stay as they are.`}
+      />
+    </div>
+  )
+}
+
+/** Lists the containers whose labels have got no route, then the labels that have no effect. */
+export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
+  const site = openSite.value?.pool
+  const containers = (site ? [site] : pools).flatMap(({ servers }) =>
+    servers.flatMap(({ container }) => container ?? []),
+  )
+  const all = [
+    ...(site ? [] : refusals).map(({ container, routes, sentence: text }) => ({
+      container,
+      title: `${routes.join(', ') || container.name} has no route`,
+      text,
+      isRefused: true,
+    })),
+    ...containers.flatMap(container =>
+      container.notes.map(text => ({ container, title: container.name, text, isRefused: false })),
+    ),
+  ]
+  const found = all.filter(({ container: { name, project, service }, title }) =>
+    isFound(title, name, project, service),
+  )
+  const [shown, more] = useFirst(found, LABELS_SHOWN)
+  if (found.length === 0) return null
+  return (
+    <section class="labels" aria-label="Labels without effect">
+      <ul>
+        {shown.map(({ title, text, isRefused }, index) => (
+          <li key={index} class={isRefused ? 'look' : ''}>
+            <Mark shape={isRefused ? 'out' : 'look'} />
+            <p>
+              <b>{title}</b> <small>{sentence(text)}</small>
+            </p>
+          </li>
+        ))}
+      </ul>
+      {more}
+    </section>
+  )
+}
+
+export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
+  const site = openSite.value?.pool.name
+  const found = routes.filter(
+    ({ host, path, pool }) => (site ?? pool) === pool && isFound(host, path, pool),
+  )
+  const [shown, more] = useFirst(found, ROUTES_SHOWN)
+  if (found.length === 0) return null
+  const others = routes.some(({ host }) => host !== undefined) ? 'all other names' : 'all names'
+  const hasCertificates = routes.some(route => route.certificateEndMs !== undefined)
+  return (
+    <section class="routes">
+      <table>
+        <thead>
+          <tr>
+            <th>Host and path</th>
+            <th>Pool</th>
+            <th class="n">Requests</th>
+            <th class="n">Failed</th>
+            {hasCertificates && <th class="n">Certificate</th>}
+          </tr>
+        </thead>
+        <tbody>
+          {shown.map(({ host, path, pool, certificateEndMs }, index) => (
+            <tr key={index}>
+              <td>
+                {host ?? <small>{others} </small>}
+                {path}
+              </td>
+              <td>{pool === undefined ? <small>no site</small> : titleOf(pool)}</td>
+              <PoolCells pool={pool ?? ''} />
+              {hasCertificates && <Certificate endMs={certificateEndMs} />}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+      {more}
+    </section>
+  )
+}
+
+function PoolCells({ pool }: { pool: string }) {
+  const { requests, failed } = figuresOfPool(pool) ?? {}
+  return (
+    <>
+      {[requests, failed].map((value, index) => (
+        <td key={index} class={index === 1 && value ? `n ${badClass.value}` : 'n'}>
+          {amount(value)}
+          {value !== undefined && <small>/s</small>}
+        </td>
+      ))}
+    </>
+  )
+}
+
+function Certificate({ endMs }: { endMs: number | undefined }) {
+  if (endMs === undefined) return <td class="n">–</td>
+  const leftMs = endMs - shownMinuteMs.value
+  return (
+    <td class={leftMs < CERTIFICATE_WARNING_MS ? 'n look' : 'n'} title={new Date(endMs).toString()}>
+      {leftMs > 0 ? `${formatDuration(leftMs)} left` : 'expired'}
+    </td>
+  )
+}
+
+/** Returns the first items of a list, and a button that shows the others. */
+export function useFirst<T>(items: readonly T[], count: number) {
+  const showsAll = useSignal(false)
+  const button = items.length > count && (
+    <button type="button" class="more" onClick={() => (showsAll.value = !showsAll.value)}>
+      {showsAll.value ? 'Show fewer' : `Show all ${items.length}`}
+    </button>
+  )
+  return [showsAll.value ? items : items.slice(0, count), button] as const
+}

@@ -1,0 +1,103 @@
+/** The raw facts on a server's card: its log, and the evidence of `muster why`. */
+import { useSignal } from '@preact/signals'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
+import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/index.ts'
+import { formatDuration, shellQuote } from '../../../base/tools/format.ts'
+import { ask, repeatWhileVisible } from '../drivers/agent.ts'
+import { clock } from '../words.ts'
+
+const LINES_MAX = 60
+const PAUSE_MS = 500
+/** The agent shortens the line that it quotes, so only its start is compared. */
+const QUOTE_CHARACTERS = 60
+
+interface Props {
+  readonly node: string
+  readonly service: string
+  /** The start of the process that runs now. */
+  readonly startedAtMs: number | undefined
+  readonly errorLine: string | undefined
+}
+
+export function Log({ node, service, startedAtMs, errorLine }: Props) {
+  const lines = useSignal<readonly LogLineReport[] | undefined>(undefined)
+  const problem = useSignal('')
+  useEffect(() => {
+    let after: string | undefined
+    return repeatWhileVisible(PAUSE_MS, async signal => {
+      const from = after === undefined ? { last: LINES_MAX } : { after, wait: 4_000 }
+      try {
+        const page = await ask('GET /v1/logs', { node, service, ...from }, { signal })
+        const kept = after === undefined ? [] : (lines.peek() ?? [])
+        lines.value = [...kept, ...page.lines].slice(-LINES_MAX)
+        after = page.more ? undefined : page.next // skips ahead if the service writes faster
+        problem.value = ''
+      } catch (error) {
+        if (!signal.aborted) problem.value = (error as Error).message
+      }
+    })
+  }, [node, service])
+  const all = lines.value ?? []
+  const quote = errorLine?.slice(0, QUOTE_CHARACTERS).trim()
+  const marked = quote ? all.findLastIndex(({ line }) => line.includes(quote)) : -1
+  const rows = all.map(({ line }, index) =>
+    index === marked ? <mark key="error">{line}</mark> : `${line}\n`,
+  )
+  const olderCount = all.filter(({ at }) => Date.parse(at) < (startedAtMs ?? 0)).length
+  if (startedAtMs !== undefined && olderCount > 0)
+    rows.splice(olderCount, 0, <b key="start">started again at {clock(startedAtMs)}</b>)
+  const box = useRef<HTMLDivElement>(null)
+  useLayoutEffect(() => {
+    const mark = box.current?.querySelector('mark')
+    if (!box.current || !mark || box.current.matches(':hover, :focus')) return // somebody reads
+    box.current.scrollTop += mark.getBoundingClientRect().top - box.current.getBoundingClientRect().top
+  }, [lines.value, marked])
+  return (
+    <>
+      <h3>Recent log</h3>
+      <div class="lines">
+        <div ref={box} tabIndex={0} role="group" aria-label="Log">
+          <pre>
+            {lines.value?.length === 0 && 'No output yet'}
+            {rows}
+          </pre>
+        </div>
+      </div>
+      {problem.value && <p class="hint">The log has stopped: {problem.value}</p>}
+    </>
+  )
+}
+
+/** Asks only when somebody opens it, because the agent then sends requests to the server. */
+export function Evidence({ name }: { name: string }) {
+  const text = useSignal('')
+  const load = async () => {
+    text.value = 'Asking…'
+    text.value = await ask('GET /v1/why', { what: name }).then(
+      ({ answer, evidence }) => [answer.sentence, ...evidence.map(evidenceText)].join('\n\n'),
+      (error: Error) => error.message,
+    )
+  }
+  return (
+    <details class="evidence" onToggle={event => void (event.currentTarget.open && load())}>
+      <summary>
+        Evidence <code>muster why {shellQuote(name)}</code>
+      </summary>
+      <pre>{text.value}</pre>
+    </details>
+  )
+}
+
+function evidenceText({ from, seenBy, facts }: WhyEvidence): string {
+  const rows = Object.entries(facts).map(([key, fact]) => {
+    const label = key.replace(/Ms$/, '').replace(/[A-Z]/g, start => ` ${start.toLowerCase()}`)
+    return `  ${label}: ${factText(key, fact)}`
+  })
+  return [`${from}, as ${seenBy} sees it`, ...rows].join('\n')
+}
+
+function factText(key: string, fact: WhyFact): string {
+  if (typeof fact === 'object') return fact.map(line => `\n    ${line}`).join('')
+  if (typeof fact === 'boolean') return fact ? 'yes' : 'no'
+  return typeof fact === 'number' && key.endsWith('Ms') ? formatDuration(fact) : String(fact)
+}

@@ -1,0 +1,206 @@
+/** The way of the traffic: from the addresses through the balancer to the servers. */
+import { type Signal, useSignal } from '@preact/signals'
+import { useLayoutEffect, useRef } from 'preact/hooks'
+import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
+import { figuresOfPool, foundSites, openSite, sites } from '../sites.ts'
+import {
+  badClass,
+  isDown,
+  isFound,
+  minute,
+  past,
+  readyIds,
+  report,
+  sample,
+  search,
+  traffic,
+} from '../state.ts'
+import { amount } from '../words.ts'
+import { figuresOf, Pool, Workers } from './pool.tsx'
+
+/** The band of the busiest recent second has this width. It fits the balancer's box. */
+const BAND_PX = 50
+
+/** The ends of the bands, in pixels from the corner of the map. */
+interface Places {
+  readonly start: number
+  readonly y: number
+  readonly balancers: readonly Box[]
+  readonly rows: readonly (Box & { readonly ids: readonly string[] })[]
+}
+
+type Point = readonly [x: number, y: number]
+
+interface Box {
+  readonly left: number
+  readonly right: number
+  readonly y: number
+}
+
+/** Draws the way of requests: addresses, balancers, pools. */
+export function TrafficMap({
+  report: { addresses, balancers, pools, scale = [] },
+}: {
+  report: HealthReport
+}) {
+  const map = useRef<HTMLElement>(null)
+  const places = useSignal<Places | undefined>(undefined)
+  useLayoutEffect(() => {
+    const element = map.current as HTMLElement
+    const observer = new ResizeObserver(() => (places.value = measure(element)))
+    observer.observe(element) // reports at once, too
+    return () => observer.disconnect()
+  })
+  const found = foundSites.value.filter(site => site === (openSite.value ?? site))
+  const workers = scale.filter(
+    ({ name, pool }) => !openSite.value && isFound(name) && !pools.some(other => other.name === pool),
+  )
+  return (
+    <section class="map" ref={map} aria-label="Where traffic goes">
+      <Bands places={places} />
+      <div class="entry">
+        <div class="addresses">
+          <b>Users</b>
+          {addresses.slice(0, 2).map(address => (
+            <small key={address}>{address.replace(/^:/, 'port ')}</small>
+          ))}
+          {addresses.length > 2 && (
+            <small title={addresses.join(' ')}>and {addresses.length - 2} more</small>
+          )}
+        </div>
+        <Balancers balancers={balancers} />
+      </div>
+      <div class="pools">
+        {found.map(site => (
+          <Pool key={site.pool.name} site={site} />
+        ))}
+        {workers.map(report => (
+          <Workers key={report.name} report={report} />
+        ))}
+        {found.length + workers.length === 0 && (
+          <p class="nothing">{search.value ? 'No server is found.' : 'There is no pool yet.'}</p>
+        )}
+      </div>
+    </section>
+  )
+}
+
+export function Balancers({ balancers }: { balancers: readonly ReportBalancer[] }) {
+  return (
+    <div class="balancers">
+      {balancers.map(balancer => (
+        <Balancer key={balancer.name} {...balancer} isOnly={balancers.length === 1} />
+      ))}
+    </div>
+  )
+}
+
+function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: boolean }) {
+  const requests = sample.value?.balancers[name]
+  const waiting = isOnly ? (traffic.value?.total.waiting ?? 0) : 0
+  // The rate of a balancer is that of all its sites.
+  const isOfOthers = openSite.value !== undefined && sites.value.length > 1
+  const isMissing = sample.value?.missing?.some(other => other.name === name)
+  const rate = isMissing
+    ? 'no figures'
+    : requests !== undefined && !isOfOthers && (requests ? `${amount(requests)}/s` : 'no requests')
+  const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
+  const held = report.value?.sharedAddresses?.filter(({ active }) => active.includes(name)) ?? []
+  return (
+    <div class={`balancer ${requests || isOnly ? 'busy' : ''} ${troubleClass}`}>
+      <b title={name}>{name}</b>
+      <small>{waiting > 0 ? `${amount(waiting)} waiting` : (problem ?? rate)}</small>
+      {held.length > 0 && <small>holds {held.map(({ ip }) => ip).join(', ')}</small>}
+    </div>
+  )
+}
+
+/**
+ * The width of a band is requests a second, and its failed part has the colour of trouble. Waiting requests widen
+ * only the bands to the balancers. Each balancer is drawn with its share of all requests.
+ */
+function Bands({ places }: { places: Signal<Places | undefined> }) {
+  if (places.value === undefined) return null
+  const { start, y, balancers, rows } = places.value
+  const pool = openSite.value?.pool.name
+  const {
+    requests = 0,
+    failed = 0,
+    waiting = 0,
+  } = (pool ? figuresOfPool(pool) : traffic.value?.total) ?? {}
+  const rates = rows.map(({ ids }) => figuresOf(ids) ?? { requests: 0, failed: 0 })
+  const sum = rates.reduce((total, rate) => total + rate.requests, 0)
+  const earlier = minute.value.map(({ total, pools }) => (pool ? pools[pool] : total)?.requests ?? 0)
+  const scale = BAND_PX / Math.max(10, sum, requests, ...earlier)
+  const coming = Math.min(BAND_PX, (requests + waiting) * scale)
+  const paths = { all: '', bad: '' }
+  const draw = (from: Point, to: Point, width: number, badShare: number) => {
+    if (width > 0) paths.all += band(from, to, width)
+    if (width > 0 && badShare > 0) paths.bad += band(from, to, width * Math.min(1, badShare))
+  }
+  let comingTop = y - coming / 2
+  for (const [index, share] of sharesOfBalancers().entries()) {
+    const { left = 0, right = 0, y: middle = 0 } = balancers[index] ?? {}
+    const from: Point = [start, comingTop]
+    draw(
+      from,
+      [left + 6, middle - (coming * share) / 2],
+      coming * share,
+      (failed + waiting) / (requests + waiting),
+    )
+    comingTop += coming * share
+    let top = middle - (sum * scale * share) / 2
+    for (const [at, { requests, failed }] of rates.entries()) {
+      const { left: end = 0, y: rowY = 0 } = rows[at] ?? {}
+      const width = requests * scale * share
+      draw([right - 6, top], [end, rowY - width / 2], width, failed / requests)
+      top += width
+    }
+  }
+  // The past has a sample only for each tenth second. A server can have come in between.
+  const unmeasured = rows.filter(
+    ({ ids }, index) =>
+      past.value && !isDown.value && !rates[index]?.requests && ids.some(id => readyIds.value.has(id)),
+  )
+  return (
+    <svg aria-hidden="true">
+      <path d={paths.all} />
+      <path class={badClass.value} d={paths.bad} />
+      <path class="unmeasured" d={unmeasured.map(row => line(balancers[0] ?? row, row)).join('')} />
+    </svg>
+  )
+}
+
+function sharesOfBalancers(): number[] {
+  const rates = report.value?.balancers.map(({ name }) => sample.value?.balancers[name] ?? 0) ?? []
+  const sum = rates.reduce((total, rate) => total + rate, 0)
+  return sum > 0 ? rates.map(rate => rate / sum) : [1]
+}
+
+function line(from: Box, to: Box): string {
+  const middle = (from.right + to.left) / 2
+  return `M${from.right} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${to.left} ${to.y}`
+}
+
+/** The points are the ends of the band's upper edge. */
+function band([x1, y1]: Point, [x2, y2]: Point, width: number): string {
+  const middle = (x1 + x2) / 2
+  const curve = (from: number, x: number, to: number) => `C${middle} ${from} ${middle} ${to} ${x} ${to}`
+  return `M${x1} ${y1}${curve(y1, x2, y2)}v${width}${curve(y2 + width, x1, y1 + width)}Z`
+}
+
+function measure(map: HTMLElement): Places | undefined {
+  const corner = map.getBoundingClientRect()
+  const boxOf = (element: Element): Box => {
+    const { left, right, top, height } = element.getBoundingClientRect()
+    return { left: left - corner.left, right: right - corner.left, y: top - corner.top + height / 2 }
+  }
+  const addresses = map.querySelector('.addresses')
+  if (addresses === null) return undefined
+  const rows = [...map.querySelectorAll<HTMLElement>('.server, .dots')].map(row => {
+    const buttons = [row, ...row.querySelectorAll('button')]
+    return { ...boxOf(row), ids: buttons.flatMap(({ dataset }) => dataset['id'] ?? []) }
+  })
+  const { right, y } = boxOf(addresses)
+  return { start: right + 14, y, balancers: [...map.querySelectorAll('.balancer')].map(boxOf), rows }
+}

@@ -1,0 +1,206 @@
+import { useEffect, useRef } from 'preact/hooks'
+import type { HealthReport } from '../../../cluster/api/index.ts'
+import { linkTo } from '../drivers/address.ts'
+import { switchTheme } from '../drivers/tab.ts'
+import { summary } from '../summary.ts'
+import { foundIn, hasManySites, nameOf, openSite, sites } from '../sites.ts'
+import {
+  contact,
+  isDark,
+  isFound,
+  liveReport,
+  login,
+  past,
+  place,
+  refusal,
+  search,
+  report,
+} from '../state.ts'
+import { Card, closeCard, openCard, openServer } from './card.tsx'
+import { Failures } from './failures.tsx'
+import { Figures } from './figures.tsx'
+import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
+import { Changes, Jobs, Labels, Routes } from './lists.tsx'
+import { Balancers, TrafficMap } from './map.tsx'
+import { FoundElsewhere, RestartAll, SiteList } from './site-list.tsx'
+import { Timeline } from './timeline.tsx'
+import { Summary } from './summary.tsx'
+
+export function Page() {
+  if (refusal.value !== undefined) return <WithoutKey />
+  if (liveReport.value === undefined && contact.value === 'connecting') return null
+  const shown = report.value
+  const timeClass = past.value ? 'past' : contact.value === 'live' ? 'live' : 'old'
+  return (
+    <div class={timeClass}>
+      <Top />
+      <main>
+        <Summary />
+        {shown && <Body report={shown} />}
+      </main>
+    </div>
+  )
+}
+
+function Body({ report }: { report: HealthReport }) {
+  const { view, site } = place.value
+  const [main, side] =
+    view === 'hosts'
+      ? hostParts(report)
+      : hasManySites.value && !site
+        ? listParts(report)
+        : mapParts(report)
+  if (site !== undefined && openSite.value === undefined)
+    return (
+      <p class="nothing body">
+        <span>
+          This balancer {past.value ? 'had' : 'has'} no such site. <a href={linkTo({})}>All sites</a>
+        </span>
+      </p>
+    )
+  return (
+    <>
+      <FoundElsewhere />
+      {view === undefined && <Figures />}
+      <div class={`body ${openServer.value ? 'with-card' : ''} ${view ?? ''}`}>
+        <div class="main">{main}</div>
+        {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
+        <div class="side">{side}</div>
+      </div>
+    </>
+  )
+}
+
+/** One site, or a few of them: the way of their requests. */
+function mapParts(report: HealthReport) {
+  const pool = openSite.value?.pool
+  return [
+    <>
+      <Failures pool={pool?.name} />
+      <TrafficMap report={report} />
+      <Labels report={report} />
+      {report.routes.some(route => route.host ?? route.path ?? route.certificateEndMs) && (
+        <Routes routes={report.routes} />
+      )}
+    </>,
+    <>
+      <Jobs jobs={report.jobs} />
+      <Changes changes={report.changes} />
+      {pool && <RestartAll key={pool.name} pool={pool} />}
+    </>,
+  ]
+}
+
+function listParts(report: HealthReport) {
+  return [
+    <SiteList key="sites" report={report} />,
+    <>
+      <section>
+        <h2>Balancers</h2>
+        <Balancers balancers={report.balancers} />
+      </section>
+      <Jobs jobs={report.jobs} />
+      <Changes changes={report.changes} />
+    </>,
+  ]
+}
+
+function hostParts(report: HealthReport) {
+  return [
+    <>
+      <Hosts />
+      <Routes routes={report.routes} />
+    </>,
+    <>
+      <SharedAddresses addresses={report.sharedAddresses ?? []} />
+      <Providers providers={report.providers ?? []} />
+      <Sinks sinks={report.sinks ?? []} />
+    </>,
+  ]
+}
+
+function WithoutKey() {
+  return (
+    <main class="summary empty">
+      <h1>{summary.value.title}</h1>
+      <p>{summary.value.detail}</p>
+      <p>Run this on the balancer, and open the link that it prints:</p>
+      <pre>muster dashboard</pre>
+    </main>
+  )
+}
+
+function Top() {
+  const { name = 'Muster', colour, node, hears } = report.value ?? liveReport.value ?? {}
+  const isKnown = past.value ? report.value !== undefined : contact.value === 'live'
+  // A host counts as heard until gossip calls it failed. So "hears all hosts" could be untrue for some seconds.
+  const missing =
+    isKnown && hears && hears.alive < hears.all
+      ? `, which hears ${hears.alive} of ${hears.all} hosts`
+      : ''
+  return (
+    <header class="top">
+      <svg class="flag" width="10" height="22" aria-hidden="true">
+        <rect width="10" height="22" rx="2" fill={colour ?? 'currentColor'} />
+      </svg>
+      <b>{name}</b>
+      <nav>
+        <a href={linkTo({})} aria-current={place.value.view === undefined}>
+          {sites.value.length > 1 ? 'Sites' : 'Site'}
+        </a>
+        <a href={linkTo({ view: 'hosts' })} aria-current={place.value.view === 'hosts'}>
+          Hosts
+        </a>
+      </nav>
+      {liveReport.value && <Timeline />}
+      <small class="seen">
+        {node && `Seen from ${node}${missing}`}
+        {login.value?.role === 'viewer' && ' · read only'}
+      </small>
+      <Search />
+      <button type="button" class="tool theme" onClick={switchTheme}>
+        {isDark.value ? 'Light' : 'Dark'}
+      </button>
+    </header>
+  )
+}
+
+/** Filters all lists. Enter opens the first site or server that is found. Also owns the keys `/` and Esc. */
+function Search() {
+  const input = useRef<HTMLInputElement>(null)
+  useEffect(() => {
+    const onKey = (event: KeyboardEvent) => {
+      if (event.key === 'Escape') {
+        if (openServer.value && event.target !== input.current) closeCard()
+        else search.value = ''
+      }
+      if (event.key !== '/' || (event.target as Element).matches('input:not([type=range])')) return
+      event.preventDefault()
+      input.current?.focus()
+    }
+    addEventListener('keydown', onKey)
+    return () => removeEventListener('keydown', onKey)
+  }, [])
+  const openFirst = (event: KeyboardEvent) => {
+    if (event.key !== 'Enter') return
+    const found = report.value?.pools.flatMap(foundIn) ?? []
+    const exact = found.find(server => nameOf(server) === search.value.trim())
+    const site = sites.value.find(({ pool }) => isFound(pool.title))
+    const server = exact ?? found[0]
+    if (site && !exact) location.hash = linkTo({ site: site.pool.name })
+    else if (server) openCard(server.id)
+  }
+  return (
+    <input
+      ref={input}
+      class="tool find"
+      type="search"
+      placeholder={hasManySites.value ? 'Find a site' : 'Find a server'}
+      aria-label="Find a server, a site, a container or a Compose service"
+      title="Key: /"
+      value={search.value}
+      onInput={event => (search.value = event.currentTarget.value)}
+      onKeyDown={openFirst}
+    />
+  )
+}

@@ -1,0 +1,175 @@
+import type { Figures, ReportServer, ScaleReport } from '../../../cluster/api/index.ts'
+import { placesOf } from '../../../cluster/api/scale-text.ts'
+import { linkTo } from '../drivers/address.ts'
+import { foundIn, hasManySites, nameOf, openSite, type Site } from '../sites.ts'
+import { badClass, isTroubleNew, report, traffic } from '../state.ts'
+import { amount, timeParts } from '../words.ts'
+import { openCard, openId } from './card.tsx'
+import { Mark, shapeOf } from './mark.tsx'
+
+/** A larger pool has a row for each server that needs a look, and a dot for each of the others. */
+const ROWS_MAX = { overview: 6, site: 16 }
+
+export function Pool({ site }: { site: Site }) {
+  const { pool, level, state } = site
+  const scale = report.value?.scale?.filter(report => report.pool === pool.name) ?? []
+  const found = foundIn(pool)
+  const rowsMax = openSite.value ? ROWS_MAX.site : ROWS_MAX.overview
+  const rows = found.length > rowsMax ? unusualOf(found).slice(0, rowsMax) : found
+  const dots = found.filter(server => !rows.includes(server))
+  const isNew = pool.servers.length + scale.length === 0 && !hasManySites.value && level !== 'hurt'
+  return (
+    <div class="pool">
+      <h2>
+        {openSite.value ? <span>Servers</span> : <a href={linkTo({ site: pool.name })}>{pool.title}</a>}
+        <small class={site.isServing ? '' : `none ${level}`}>{state}</small>
+      </h2>
+      {scale.map(report => (
+        <Replicas key={report.name} report={report} title={pool.name} />
+      ))}
+      {rows.map(server => (
+        <Row key={server.id} server={server} />
+      ))}
+      {dots.length > 0 && <Dots servers={dots} />}
+      {isNew && pool.title === pool.name && (
+        <p class="nothing">
+          A server appears here when its host joins: <code>muster init --join …</code>
+        </p>
+      )}
+    </div>
+  )
+}
+
+/** Returns the servers that need a look, then the others that take no traffic. */
+export function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
+  return [
+    ...servers.filter(({ needsLook }) => needsLook),
+    ...servers.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
+  ]
+}
+
+/** Draws a service with `scale` that is in no pool of this balancer. */
+export function Workers({ report }: { report: ScaleReport }) {
+  return (
+    <div class="pool">
+      <h2>
+        <span>{report.name}</span>
+        <small>{`${report.serving} of ${report.number} running`}</small>
+      </h2>
+      <Replicas report={report} title={report.name} />
+    </div>
+  )
+}
+
+/** Says how many replicas there are, why, and where. Does not repeat the title above it. */
+function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport; title: string }) {
+  return (
+    <p class="replicas">
+      <span>{sentence.startsWith(`${title}: `) ? sentence.slice(title.length + 2) : sentence}</span>
+      <small>{placesOf(hosts)}</small>
+    </p>
+  )
+}
+
+/** Adds up the traffic of servers. Undefined if none of them was measured. */
+export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | undefined {
+  const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
+  if (all.length <= 1) return all[0]
+  const sum = (part: (figures: Figures) => number) =>
+    all.reduce((total, figures) => total + part(figures), 0)
+  return { requests: sum(figures => figures.requests), failed: sum(figures => figures.failed) }
+}
+
+export function Row({ server }: { server: ReportServer }) {
+  const { id, note, state, needsLook, isSlow, container, isBackup, weight } = server
+  const isFailing = (figuresOf([id])?.failed ?? 0) > 0
+  const facts = [container?.host, isBackup && 'backup', weight !== undefined && `weight ${weight}`]
+  return (
+    <button
+      type="button"
+      class={`server ${isFailing ? badClass.value : needsLook ? 'look' : ''}`}
+      data-id={id}
+      aria-expanded={openId.value === id}
+      onClick={() => openCard(id)}
+    >
+      <Mark shape={isFailing ? 'look' : shapeOf(server)} />
+      <b>{nameOf(server)}</b>
+      {facts.some(Boolean) && <small class="facts">{facts.filter(Boolean).join(' · ')}</small>}
+      <small class="note">{note || (state === 'ready' ? '' : state)}</small>
+      <Numbers ids={[id]} isSlow={isSlow} isExpected={state === 'ready' && note === ''} />
+    </button>
+  )
+}
+
+/** All dots are one stop for the Tab key. The arrow keys move between them. */
+function Dots({ servers }: { servers: readonly ReportServer[] }) {
+  const move = (event: KeyboardEvent) => {
+    const { nextElementSibling: next, previousElementSibling: previous } = event.target as Element
+    const target = { ArrowRight: next, ArrowLeft: previous }[event.key]
+    if (target instanceof HTMLElement) target.focus()
+  }
+  return (
+    <div class="dots">
+      <div role="toolbar" aria-label="Other servers" onKeyDown={move}>
+        {servers.map((server, index) => (
+          <button
+            key={server.id}
+            type="button"
+            class={server.needsLook ? 'look' : ''}
+            data-id={server.id}
+            tabIndex={index === 0 ? 0 : -1}
+            title={`${nameOf(server)} ${server.note}`.trim()}
+            aria-label={`${nameOf(server)} ${server.note}`.trim()}
+            aria-expanded={openId.value === server.id}
+            onClick={() => openCard(server.id)}
+          >
+            <Mark shape={shapeOf(server)} />
+          </button>
+        ))}
+      </div>
+      <Numbers ids={servers.map(({ id }) => id)} />
+    </div>
+  )
+}
+
+function Numbers({
+  ids,
+  isSlow,
+  isExpected,
+}: {
+  ids: readonly string[]
+  isSlow?: boolean | undefined
+  isExpected?: boolean
+}) {
+  if (isTroubleNew.value) return null
+  const figures = figuresOf(ids)
+  if (figures === undefined)
+    return isExpected ? (
+      <span class="numbers">
+        <small>not measured</small>
+      </span>
+    ) : null
+  return (
+    <span class="numbers">
+      {figures.failed > 0 && <small class={badClass.value}>{amount(figures.failed)}/s fail</small>}
+      <span>
+        {amount(figures.requests)}
+        <small>/s</small>
+      </span>
+      <span class={isSlow ? 'look' : ''} title={figures.times ? 'Median answer time' : undefined}>
+        <Time ms={figures.times?.medianMs ?? figures.answerMs} />
+      </span>
+    </span>
+  )
+}
+
+export function Time({ ms }: { ms: number | undefined }) {
+  if (ms === undefined) return null
+  const [number, unit] = timeParts(ms)
+  return (
+    <>
+      {number}
+      <small>{unit}</small>
+    </>
+  )
+}

@@ -1,0 +1,189 @@
+/** Many sites: those in trouble are first and open, and each of the others has one row. */
+import type { HealthReport, ReportPool } from '../../../cluster/api/index.ts'
+import { toRawRequest } from '../../../cluster/api/raw-request.ts'
+import { formatCount, shellQuote } from '../../../base/tools/format.ts'
+import { linkTo } from '../drivers/address.ts'
+import { useAnswer } from '../drivers/polling.ts'
+import { figuresOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
+import { charts, isFound, isLive, MINUTE_MS, nowMs, past, place, range, search } from '../state.ts'
+import { amount, RANGE_NAMES } from '../words.ts'
+import { Action } from './action.tsx'
+import { NewFailures } from './failures.tsx'
+import { Labels } from './lists.tsx'
+import { Mark, shapeOf } from './mark.tsx'
+import { Row, Time, unusualOf, Workers } from './pool.tsx'
+
+/** An open site shows so many servers, and so many kinds of failed requests. */
+const SHOWN = { servers: 2, foundServers: 8, failures: 2 }
+/** A search opens the sites that it finds, if they are so few. */
+const FOUND_OPEN_MAX = 4
+/** A site with more servers has their number, and no dots. */
+const DOTS_MAX = 8
+
+export function SiteList({ report }: { report: HealthReport }) {
+  const found = foundSites.value
+  const isNarrowed = search.value.trim() !== '' && found.length <= FOUND_OPEN_MAX
+  const open = found.filter(site => isNarrowed || troubledSites.value.includes(site))
+  const rows = found.filter(site => !open.includes(site))
+  const half = Math.ceil(rows.length / 2)
+  const workers = report.scale?.filter(
+    ({ name, pool }) => isFound(name) && !report.pools.some(other => other.name === pool),
+  )
+  return (
+    <>
+      {open.length > 0 && (
+        <div class="open-sites">
+          {open.map(site => (
+            <OpenSite key={site.pool.name} site={site} isFound={isNarrowed} />
+          ))}
+        </div>
+      )}
+      <Labels report={report} />
+      {rows.length > 0 && (
+        <section class="site-rows" aria-label="Sites">
+          <Rows sites={rows.slice(0, half)} />
+          {rows.length > 1 && <Rows sites={rows.slice(half)} />}
+        </section>
+      )}
+      {found.length === 0 && (
+        <p class="nothing">No site, container or Compose service of a site is found.</p>
+      )}
+      {workers?.map(worker => (
+        <Workers key={worker.name} report={worker} />
+      ))}
+    </>
+  )
+}
+
+/** Links the sites that the search finds, and that this view does not show. */
+export function FoundElsewhere() {
+  const others = foundSites.value.filter(site => site !== openSite.value)
+  const isOverview = !place.value.site && !place.value.view
+  if (isOverview || search.value.trim() === '' || others.length === 0) return null
+  return (
+    <p class="elsewhere">
+      <small>Found in</small>
+      {others.slice(0, FOUND_OPEN_MAX).map(({ pool: { name, title } }) => (
+        <a key={name} href={linkTo({ site: name })}>
+          {title}
+        </a>
+      ))}
+      {others.length > FOUND_OPEN_MAX && (
+        <small>and {formatCount(others.length - FOUND_OPEN_MAX, 'more site')}</small>
+      )}
+    </p>
+  )
+}
+
+function OpenSite({ site: { pool, level, state }, isFound }: { site: Site; isFound: boolean }) {
+  const servers = isFound ? foundIn(pool) : unusualOf(pool.servers)
+  const shown = servers.slice(0, isFound ? SHOWN.foundServers : SHOWN.servers)
+  const link = linkTo({ site: pool.name })
+  const isTroubled = level === 'hurt' || level === 'look'
+  return (
+    <section class={`open-site is-${level}`}>
+      <h2>
+        <a href={link}>{pool.title}</a>
+        <span class={level}>{state}</span>
+      </h2>
+      {isTroubled && <NewFailures pool={pool.name} count={SHOWN.failures} />}
+      {shown.map(server => (
+        <Row key={server.id} server={server} />
+      ))}
+      {servers.length > shown.length && (
+        <a class="more" href={link}>
+          and {formatCount(servers.length - shown.length, 'more server')}
+        </a>
+      )}
+    </section>
+  )
+}
+
+function Rows({ sites }: { sites: readonly Site[] }) {
+  return (
+    <table>
+      <thead>
+        <tr>
+          <th>Site</th>
+          <th>Servers</th>
+          <th class="n">Requests</th>
+          <th class="n" title={`Failed requests in ${RANGE_NAMES[range.value]}`}>
+            Failed
+          </th>
+          <th class="n" title="95 % of the answers took this long, or less">
+            95 %
+          </th>
+        </tr>
+      </thead>
+      <tbody>
+        {sites.map(site => (
+          <SiteRow key={site.pool.name} site={site} />
+        ))}
+      </tbody>
+    </table>
+  )
+}
+
+function SiteRow({ site: { pool, level, state, isServing } }: { site: Site }) {
+  const { requests, times } = figuresOfPool(pool.name) ?? {}
+  const failed = past.value ? undefined : charts.value.answer?.pools?.[pool.name]?.failed
+  const hasDots = isServing && pool.servers.length <= DOTS_MAX
+  return (
+    <tr class={`is-${level}`}>
+      <td>
+        <a href={linkTo({ site: pool.name })} title={pool.title}>
+          {pool.title}
+        </a>
+      </td>
+      <td title={state} colSpan={isServing ? 1 : 2}>
+        {hasDots ? (
+          <span class="marks" role="img" aria-label={state}>
+            {pool.servers.map(server => (
+              <span key={server.id} class={server.needsLook ? 'look' : ''}>
+                <Mark shape={shapeOf(server)} />
+              </span>
+            ))}
+          </span>
+        ) : (
+          <small class={level}>{isServing ? state.replace(' in traffic', '') : state}</small>
+        )}
+      </td>
+      {isServing && (
+        <td class="n">
+          {amount(requests)}
+          {requests !== undefined && <small>/s</small>}
+        </td>
+      )}
+      <td class="n">
+        {failed ? <b class="look">{amount(failed)}</b> : <small>{failed ?? '–'}</small>}
+      </td>
+      <td class="n">{times ? <Time ms={times.p95Ms} /> : <small>–</small>}</td>
+    </tr>
+  )
+}
+
+/** Offers a deploy of each service that one of the pool's hosts runs in it. */
+export function RestartAll({ pool: { name, servers } }: { pool: ReportPool }) {
+  const node = servers.find(server => server.member && !server.unreachable && !server.container)?.member
+  const { answer } = useAnswer('GET /v1/status', node && isLive.value ? { node } : undefined, MINUTE_MS)
+  const inPool = (answer?.templates ?? []).filter(({ pool }) => pool === name)
+  const services =
+    inPool.length > 0 ? inPool : (answer?.services.filter(({ pool }) => pool === name) ?? [])
+  if (services.length === 0) return null
+  return (
+    <section>
+      <h2>All servers</h2>
+      {services.map(({ name: service, hasRelease }) => (
+        <Action
+          key={service}
+          label="Restart all"
+          command={`muster restart ${shellQuote(service)} --everywhere`}
+          method="POST"
+          path={() => toRawRequest('POST /v1/deploy', { service, id: `page-${nowMs.peek()}` }).path}
+          question={`${hasRelease ? 'Its release command runs first. Then ' : ''}${service} restarts host by host, from the files that each host has now. If the first host fails, the others stay as they are.`}
+          done="It has begun."
+        />
+      ))}
+    </section>
+  )
+}

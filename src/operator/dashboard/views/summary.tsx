@@ -1,0 +1,131 @@
+import type { HealthReport } from '../../../cluster/api/index.ts'
+import { shorten } from '../../../base/tools/format.ts'
+import { setMute } from '../drivers/mutes.ts'
+import { summary } from '../summary.ts'
+import { hasManySites, isMuted, mayMute, troubledSites } from '../sites.ts'
+import { contact, isLive, mutes, nowMs, past, place, report } from '../state.ts'
+import { clock, moment, sentence } from '../words.ts'
+import { openCard } from './card.tsx'
+import { Mark } from './mark.tsx'
+import { Command, Text } from './text.tsx'
+
+/** More alerts than these are folded, so that the rest of the page stays in sight. */
+const ALERTS_SHOWN = 3
+/** A long name must not push the half about users out of sight. */
+const HALF_CHARACTERS_MAX = 140
+/** A longer summary gets smaller type, so that it stays on one line. */
+const LARGE_CHARACTERS_MAX = 60
+
+export function Summary() {
+  const { status, title, impact, detail } = summary.value
+  const halves = [
+    <em key="trouble">
+      <Text text={shorten(title, HALF_CHARACTERS_MAX)} />
+    </em>,
+    impact && ' ',
+    impact && (
+      <span key="users">
+        <Text text={shorten(impact, HALF_CHARACTERS_MAX)} />
+      </span>
+    ),
+  ]
+  const isQuiet = status === 'degraded' && isMuted(title)
+  const next = isLive.value && !isQuiet ? report.value?.next : undefined
+  const isSmall = hasManySites.value || title.length + impact.length > LARGE_CHARACTERS_MAX
+  const isTrusted = past.value !== undefined || contact.value === 'live'
+  return (
+    <>
+      <section class={`summary ${isQuiet ? 'muted' : status} ${isSmall ? 'small' : ''}`}>
+        {past.value?.report && (
+          <p class="then">At {clock(past.value.atMs, nowMs.peek())} this page said:</p>
+        )}
+        <div aria-live="polite">
+          <h1>{status === 'outage' ? halves.reverse() : halves}</h1>
+        </div>
+        {status === 'degraded' && <Mute title={title} />}
+        {detail && (
+          <p class="detail">
+            <Text text={detail} />
+          </p>
+        )}
+        {next && (
+          <p class="next">
+            <b>Next:</b> <Text text={next.advice} /> {next.command && <Command text={next.command} />}
+          </p>
+        )}
+      </section>
+      {report.value && isTrusted && <OtherAlerts report={report.value} />}
+    </>
+  )
+}
+
+/** Takes the colour from a known trouble for a day. Its words stay on the page. */
+function Mute({ title }: { title: string }) {
+  if (!mayMute.value) return null
+  const untilMs = isMuted(title) ? mutes.value[title] : undefined
+  return (
+    <button
+      type="button"
+      class="mute"
+      title="For a day, in this browser. It does not hold while requests fail. notify still runs."
+      onClick={() => setMute(title, untilMs === undefined)}
+    >
+      {untilMs === undefined ? 'Mute' : `Muted here until ${moment(untilMs, true)} · Undo`}
+    </button>
+  )
+}
+
+/** Lists the alerts that the summary is not about, and that no open site or refusal shows. */
+function OtherAlerts({ report: { alerts } }: { report: HealthReport }) {
+  const isOverview = !place.value.site && !place.value.view
+  const shownIds = (isOverview && hasManySites.value ? troubledSites.value : []).flatMap(({ pool }) =>
+    pool.servers.map(({ id }) => id),
+  )
+  const all = alerts.filter(
+    ({ server = '', isRefusal }) => !shownIds.includes(server) && !(isOverview && isRefusal),
+  )
+  const loud = all.filter(({ title }) => !isMuted(title))
+  const muted = all.filter(({ title }) => isMuted(title))
+  if (all.length === 0) return null
+  const shown = loud.length > ALERTS_SHOWN + 1 ? ALERTS_SHOWN : loud.length
+  const folded = [...loud.slice(shown), ...muted]
+  const counts = [
+    loud.length > shown && `${loud.length - shown} more`,
+    muted.length > 0 && `${muted.length} muted`,
+  ]
+  return (
+    <section class="alerts">
+      {loud.length > 0 && <h2>Also needs a look</h2>}
+      <div>
+        <ul>{loud.slice(0, shown).map(alertItem)}</ul>
+        {folded.length > 0 && (
+          <details>
+            <summary>{counts.filter(Boolean).join(', ')}</summary>
+            <ul>{folded.map(alertItem)}</ul>
+          </details>
+        )}
+      </div>
+    </section>
+  )
+}
+
+function alertItem({ server, title, sentence: text }: HealthReport['alerts'][number], index: number) {
+  const words = (
+    <span>
+      <Text text={sentence(text)} />
+    </span>
+  )
+  return (
+    <li key={index}>
+      <Mark shape="look" />
+      {server === undefined ? (
+        words
+      ) : (
+        <button type="button" onClick={() => openCard(server)}>
+          {words}
+        </button>
+      )}
+      <Mute title={title} />
+    </li>
+  )
+}

@@ -1,0 +1,153 @@
+/** The record of an alert, and the functions that read its type. */
+import type { ReportStep } from '../../../cluster/api/index.ts'
+import {
+  type AlertType,
+  type ByFields,
+  DOCTOR,
+  has,
+  ifKnown,
+  type Level,
+  type ProvenImpact,
+  type Title,
+} from '../../../base/tools/index.ts'
+import { type Case, hostOf, isWithinStartTime, type Named, poolsOf, titleOf } from './cases.ts'
+import type { Facts, RaisedAlert, ReportedAlert } from './facts.ts'
+import { isStartingContainer } from './types/containers.ts'
+import { whyCommand } from './types/parts.ts'
+import { ALERT_TYPES, type Code, type FieldsOf, type FoundCode } from './types/table.ts'
+
+/** Something that holds now for a server, a service, a pool or a node. */
+export interface Alert {
+  readonly code: Code
+  /** The name that `muster why` takes. */
+  readonly subject: string
+  readonly level: Level
+  /** The facts that its words need. Only `type` knows their shape. */
+  readonly fields: unknown
+  readonly type: AlertType<unknown>
+  /** Stays the same while its subject has any alert: a server hangs, then its host fails. Equal on all hosts. */
+  readonly id: string
+  /** The subject in a title, such as `shop.example.org` for a pool of labels. */
+  readonly name: string
+  /** The pools whose requests it can explain. */
+  readonly pools: readonly string[]
+  /** Defined for an alert about a server, its member or its service. */
+  readonly about?: Case | undefined
+  /** For a pool: the alert that explains its state. */
+  readonly root?: Alert | undefined
+}
+
+/** Makes an alert that a rule has found in the facts. */
+export function makeAlert<C extends FoundCode>(
+  code: C,
+  fields: FieldsOf<C>,
+  pools: readonly string[] = [],
+): Alert {
+  return alertOf(code, fields, (fields as Named).facts, pools)
+}
+
+/** Makes an alert about a server, its member or its service. */
+export function makeCaseAlert<C extends FoundCode>(code: C, fields: FieldsOf<C>, about: Case): Alert {
+  const alert = makeAlert(code, fields, poolsOf(about))
+  if (alert.type.topic === 'host') return { ...alert, about }
+  const host = hostOf(about)
+  const name = about.site === undefined && host !== undefined ? `${alert.name} on ${host}` : alert.name
+  return { ...alert, about, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
+}
+
+/** Completes an alert that a part of this agent has raised. */
+export function fromRaised(raised: RaisedAlert, facts: Facts): Alert {
+  const pools = 'pool' in raised && raised.pool !== undefined ? [raised.pool] : []
+  return alertOf(raised.code, { node: facts.node, ...raised, facts }, facts, pools)
+}
+
+/** Completes an error that another agent has found. */
+export function fromReported(reported: ReportedAlert, facts: Facts): Alert {
+  return { ...makeAlert('reported', { ...reported, facts, name: reported.subject }), id: reported.id }
+}
+
+/** Returns the other agent's record of an alert. Undefined if this agent has found the alert. */
+export function reportedIn({ code, fields }: Alert): ReportedAlert | undefined {
+  return code === 'reported' ? (fields as ReportedAlert) : undefined
+}
+
+/** Returns the code for programs. An alert of another agent keeps its own code. */
+export function codeOf(alert: Alert): string {
+  return reportedIn(alert)?.code ?? alert.code
+}
+
+/** Returns the sentence of `muster why`. */
+export function sentenceOf({ type, fields }: Alert): string {
+  return valueFor(type.sentence, fields)
+}
+
+/** True for a start that has not taken long so far. */
+export function isStarting({ code, about }: Alert): boolean {
+  if (about === undefined) return false
+  if (code === 'container-out') return isStartingContainer(about)
+  return code === 'replica-starting' || (code === 'not-ready' && isWithinStartTime(about))
+}
+
+/** Returns the words that stand around the subject's name in a summary. */
+export function titleFor({ type, fields, name, subject }: Alert): Title {
+  const title = valueFor(type.title, fields) ?? has('a problem')
+  // A host name needs no word before it.
+  return type.topic === 'pool' && name !== subject
+    ? { present: title.present, past: title.past }
+    : title
+}
+
+/** Returns the impact on users. Undefined if the alert proves none by itself. */
+export function impactOf({ type, fields }: Alert): ProvenImpact | undefined {
+  return valueFor(type.impact, fields)
+}
+
+/** Returns the cause as one sentence: a quote of the program if there is one. */
+export function causeOf(alert: Alert): string {
+  const root = rootOf(alert)
+  return `${root.type.cause?.(root.fields) ?? capitalize(sentenceOf(root))}.`
+}
+
+/** Returns the advice, and a command that is safe to copy into a shell. */
+export function nextStepOf(alert: Alert): ReportStep {
+  const { type, fields, about } = rootOf(alert)
+  const usualCommand = about === undefined ? DOCTOR : whyCommand(about)
+  const [advice, command] = type.advice?.(fields) ?? ['See all that is known.', usualCommand]
+  return { advice, command }
+}
+
+function alertOf(code: Code, fields: unknown, facts: Facts, pools: readonly string[]): Alert {
+  const type = ALERT_TYPES[code] as AlertType<unknown>
+  const subject = type.subject?.(fields) ?? facts.node
+  const name = type.name?.(fields) ?? titleOf(facts, subject)
+  return {
+    code,
+    subject,
+    level: valueFor(type.level, fields),
+    fields,
+    type,
+    id: `${code} ${name}`,
+    name,
+    pools,
+  }
+}
+
+/** For an empty pool, returns the alert of its worst server, because that is the cause. */
+function rootOf(alert: Alert): Alert {
+  return (alert.code === 'pool-empty' && alert.root) || alert
+}
+
+/** A name at the start of a sentence keeps its case. */
+function capitalize(sentence: string): string {
+  return sentence.replace(
+    /^(the|this|that|an?|pool|site|container|balancer|somebody|no|all|for|in) /,
+    word => word.charAt(0).toUpperCase() + word.slice(1),
+  )
+}
+
+function valueFor<T extends string | Title | undefined>(
+  column: ByFields<T, unknown>,
+  fields: unknown,
+): T {
+  return typeof column === 'function' ? column(fields) : column
+}

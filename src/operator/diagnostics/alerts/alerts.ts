@@ -1,0 +1,263 @@
+/** Makes the one list of alerts from the facts. The most important alert comes first. */
+import { groupBy, isAtLeast, LEVELS, type Topic } from '../../../base/tools/index.ts'
+import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
+import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
+import { addressesIn, problemsOf } from './addresses.ts'
+import { type Alert, fromRaised, fromReported, makeAlert, sentenceOf } from './alert.ts'
+import { type Case, hostOf, isOff, makeCases, poolsOf, unreadyPool } from './cases.ts'
+import { environmentDifferences } from './environments.ts'
+import type { Facts, PoolFacts } from './facts.ts'
+import { isBlinding } from './inhibition.ts'
+import {
+  CASE_RULES,
+  isHaproxyDown,
+  isServing,
+  NODE_RULES,
+  POOL_RULES,
+  REPLICA_RULES,
+  type Rule,
+} from './rules.ts'
+import type { PoolCase } from './types/pools.ts'
+import type { Code } from './types/table.ts'
+
+/** These states are part of each day: where replicas are scaled, many start, and many members have left. */
+const ROUTINE: readonly Code[] = ['left', 'stands-by', 'replica-starting', 'pool-degraded']
+
+/** @returns all alerts, or with a search term those about it. Empty if nothing matches the search term */
+export function alertsOf(facts: Facts): Alert[] {
+  // Among alerts of one level, those about servers in traffic come last.
+  const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
+  const ofPools = facts.pools.map(pool => poolAlert(facts, pool, cases))
+  const isAboutAll = facts.searchTerm === undefined || isAboutNode(facts)
+  return isAboutAll ? allAlerts(facts, ofPools, cases) : searchedAlerts(facts, ofPools, cases)
+}
+
+/** Lists the pools that are empty on purpose, or wait for the replica that a request has woken. */
+export function sleepingPools(facts: Facts): string[] {
+  const empty = facts.scaled.length === 0 ? [] : facts.pools.filter(({ ready }) => ready === 0)
+  const alerts = empty.map(pool => poolAlert(facts, pool, makeCases(facts)))
+  const asleep = alerts.filter(({ code }) => code === 'pool-asleep').map(({ subject }) => subject)
+  return [...asleep, ...(facts.unusedPools ?? [])]
+}
+
+/** Finds the alerts of a service or pool with `scale`. */
+export function replicaAlerts(facts: Facts, replicas: Replicas): Alert[] {
+  const pools = replicas.pool === undefined ? [] : [replicas.pool]
+  return applyRules(REPLICA_RULES, { facts, name: replicas.name, replicas }).map(alert => ({
+    ...alert,
+    pools,
+  }))
+}
+
+/** Finds servers that their pools lack, because the service is not ready. */
+export function missingServers(cases: readonly Case[]): Case[] {
+  return cases
+    .filter(about => about.server === undefined)
+    .filter(
+      about =>
+        about.site !== undefined || about.service !== undefined || unreadyPool(about) !== undefined,
+    )
+    .filter(about => about.site?.reason !== undefined || caseAlerts(about)[0]?.level === 'error')
+}
+
+/** A good state or an event is listed only if it is the first alert. */
+export function caseAlerts(about: Case): Alert[] {
+  const found = applyRules(CASE_RULES, about)
+  // One alert stands for all replicas of a lost host.
+  if (found[0]?.code === 'host-lost') return [found[0]]
+  // People drain a server to work on it. So it may crash, stop or be switched off, unless they ask for it.
+  const isDrained =
+    found[0]?.code === 'drained' &&
+    about.server?.state !== 'ready' &&
+    about.facts.searchTerm === undefined
+  const alerts = isDrained ? found.map(asIntended) : found
+  return alerts.filter((alert, index) => index === 0 || isAtLeast('intended', alert))
+}
+
+/** Makes the alert for a pool whose requests were hurt, if its server was back before any rule has seen it. */
+export function assumedAlert(facts: Facts, name: string, failed: number): Alert {
+  if (failed > 0) return fromRaised({ code: 'requests-fail', pool: name, failed }, facts)
+  const pool = { balancer: facts.node, name, ready: 0, servers: 0, minServers: 1 }
+  return makeAlert('pool-empty', { facts, name, pool, hasMembers: true, cause: undefined }, [name])
+}
+
+/** Alerts about this node come first, because they can explain those about servers. */
+function allAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case[]): Alert[] {
+  const node = { facts, name: facts.node }
+  const raised = raisedAlerts(facts)
+  const ofTopics = (...topics: Topic[]) => raised.filter(({ type }) => topics.includes(type.topic))
+  const ofNode = [...ofTopics('host'), ...applyRules(NODE_RULES, node), ...ofTopics('member')]
+  const groups = [
+    ...[...ofNode.filter(isBlinding), ...ofNode].map(alert => [alert]),
+    ...facts.scaled.flatMap(replicas => replicaAlerts(facts, replicas)).map(alert => [alert]),
+    ...ofPools.filter(isNotable).map(alert => [alert]),
+    ...cases.map(about => causesOf(caseAlerts(about).filter(isNotable))),
+    ...[...raised, ...environmentAlerts(facts)].map(alert => [alert]),
+  ]
+  const own = withoutDuplicates(groups.flat())
+  const isOwn = new Set(own)
+  const ids = new Set(own.filter(({ level }) => level === 'error').map(({ id }) => id))
+  const reported = facts.reported.filter(({ id }) => !ids.has(id) && ids.add(id))
+  const alerts = worstFirst([
+    ...groups.map(group => group.filter(alert => isOwn.delete(alert))),
+    ...reported.map(alert => [fromReported(alert, facts)]),
+  ])
+  return alerts.length > 0 ? alerts : [makeAlert('well', node)]
+}
+
+function searchedAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case[]): Alert[] {
+  const { searchTerm, isAboutService, node } = facts
+  // If a service of this host and a pool have the same name, the user means the service.
+  const replicas = isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
+  const pool = replicas?.pool ?? searchTerm
+  const ofCases = cases.map(caseAlerts)
+  const services = facts.services.filter(service => service.node === node)
+  const names = new Set([
+    searchTerm,
+    ...[...cases, ...facts.members, ...services].map(({ name }) => name),
+  ])
+  const pools = new Set([pool, ...facts.servers.map(server => server.pool)])
+  const raised = [...raisedAlerts(facts), ...environmentAlerts(facts)].filter(
+    ({ type }) => type.subject,
+  )
+  const isNamed = ({ subject, type }: Alert) => type.topic !== 'pool' && names.has(subject)
+  const isOfPool = (alert: Alert) =>
+    alert.type.topic !== 'container' && alert.pools.some(name => pools.has(name))
+  const alerts = [
+    ...ofPools.filter(({ subject }) => subject === pool && !isAboutService),
+    ...worstFirst([
+      ...raised.filter(isNamed).map(alert => [alert]),
+      ...routeAlerts(facts, ofPools, ofCases),
+      ...ofCases,
+    ]),
+    ...raised.filter(isOfPool),
+  ]
+  return withoutDuplicates(
+    replicas === undefined ? withAddresses(alerts, facts) : withReplicas(alerts, facts, replicas),
+  )
+}
+
+function raisedAlerts(facts: Facts): Alert[] {
+  // The sentence of `haproxy-down` already contains the problem.
+  const problem = isHaproxyDown(facts) ? undefined : facts.balancer?.problem
+  return [...(problem === undefined ? [] : [problem]), ...facts.raised].map(raised =>
+    fromRaised(raised, facts),
+  )
+}
+
+function environmentAlerts(facts: Facts): Alert[] {
+  return environmentDifferences(facts.environments).map(found =>
+    makeAlert('env-differs', { ...found, facts }),
+  )
+}
+
+/** Finds the pools of a host name. A container that is refused says more than that the name has no site. */
+function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly Alert[][]): Alert[][] {
+  const routes = facts.routes ?? []
+  const routed = ofPools.filter(({ subject }) => routes.some(({ pool }) => pool === subject))
+  const hasRefusal = ofCases.flat().some(({ about }) => about?.site?.isBlocked)
+  const unserved = routes.filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
+  const level = routed.length > 0 ? 'ok' : 'intended' // it is usual that a site has only some paths
+  return [
+    ...routed,
+    ...unserved.map(({ route }): Alert => ({ ...makeAlert('no-site', { facts, name: route }), level })),
+  ].map(alert => [alert])
+}
+
+/** The number and its reason come first, unless something is wrong. That sentence names a number set by hand. */
+function withReplicas(alerts: readonly Alert[], facts: Facts, replicas: Replicas): Alert[] {
+  const all = [
+    ...replicaAlerts(facts, replicas).filter(({ code }) => code !== 'set-by-hand'),
+    ...alerts,
+  ]
+  const worst = all.filter(({ level }) => level === 'error').slice(0, 1)
+  return [...worst, makeAlert('replicas', { facts, name: replicas.name, replicas }), ...all]
+}
+
+/** Adds the shared addresses that the question is about, and their alerts. */
+function withAddresses(alerts: readonly Alert[], facts: Facts): readonly Alert[] {
+  const addresses = addressesIn(facts)
+  if (addresses.length === 0) return alerts
+  const problems = addresses
+    .flatMap(address => problemsOf(address, facts))
+    .map(raised => [fromRaised(raised, facts)])
+  const states = addresses.map(address =>
+    makeAlert('shared-address', { facts, name: address.ip, address }),
+  )
+  const others = alerts.filter(({ code }) => code !== 'balancer') // it only says that the member is one
+  return [...worstFirst([others, ...problems]), ...states]
+}
+
+function poolAlert(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Alert {
+  const inPool = cases.filter(about => poolsOf(about).includes(pool.name))
+  const firstAlerts = inPool.map(about => caseAlerts(about).slice(0, 1))
+  const notWell = worstFirst(firstAlerts).filter(alert => isAtLeast('intended', alert))
+  // A pool is empty because of the server that has left it last.
+  const [ofServer] = pool.ready === 0 ? notWell.toSorted((a, b) => outForMs(a) - outForMs(b)) : notWell
+  const ofList = facts.raised.find(
+    raised =>
+      (raised.code === 'list-unknown' || raised.code === 'list-shrunk') && raised.pool === pool.name,
+  )
+  const root =
+    ofServer ?? (ofList && pool.ready < pool.minServers ? fromRaised(ofList, facts) : undefined)
+  const [alert] = applyRules(POOL_RULES, {
+    facts,
+    name: pool.name,
+    pool: { ...pool, servers: pool.servers + missingServers(inPool).length },
+    hasMembers: inPool.length > 0,
+    cause: root && { level: root.level, sentence: sentenceOf(root) },
+  }) as [Alert] // the last rule always applies
+  return { ...alert, pools: [pool.name], root }
+}
+
+/** Returns the time since the newest change of a server. A server that is still leaving has left last. */
+function outForMs({ about }: Alert): number {
+  if (about === undefined) return 0
+  const { member, server, service, drain, facts } = about
+  if (drain !== undefined) return facts.nowMs - Date.parse(drain.since)
+  if (isOff(about)) return member?.statusAgeMs ?? Number.MAX_SAFE_INTEGER
+  if (member?.status === 'leaving' || server?.why === 'draining') return 0
+  return server?.statusAgeMs ?? service?.stateAgeMs ?? (about.site ? Number.MAX_SAFE_INTEGER : 0)
+}
+
+function asIntended(alert: Alert): Alert {
+  return alert.level === 'error' ? { ...alert, level: 'intended' } : alert
+}
+
+function applyRules<Subject>(rules: readonly Rule<Subject>[], subject: Subject): Alert[] {
+  return rules.flatMap(rule => rule(subject) ?? [])
+}
+
+/** `haproxy` means this node. The node's name means its services if it has any, else the node. */
+function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
+  if (searchTerm === 'haproxy' && balancer !== undefined) return true
+  return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
+}
+
+/** Keeps the first alert of each level. The others are mostly symptoms of it. */
+function causesOf(alerts: readonly Alert[]): Alert[] {
+  return alerts.filter(
+    (alert, index) => alerts.findIndex(({ level }) => level === alert.level) === index,
+  )
+}
+
+function isNotable(alert: Alert): boolean {
+  return isAtLeast('info', alert) && !ROUTINE.includes(alert.code)
+}
+
+/** Sorts groups of alerts by the level of their first alert, the worst group first. */
+function worstFirst(groups: readonly (readonly Alert[])[]): Alert[] {
+  const rankOf = ([first]: readonly Alert[]) => LEVELS.indexOf(first?.level ?? 'ok')
+  return groups.toSorted((a, b) => rankOf(b) - rankOf(a)).flat()
+}
+
+/** Keeps one of equal alerts. Two agents, or two rules, can find the same. */
+function withoutDuplicates(alerts: readonly Alert[]): Alert[] {
+  const unique = groupBy(alerts, ({ code, subject, about, pools, fields }) => {
+    const balancer = about?.server?.balancer ?? (fields as Partial<PoolCase>).pool?.balancer
+    const isOfAllPlaces = code === 'container-notes' || code === 'host-lost'
+    const place = isOfAllPlaces ? [] : [pools, balancer, about?.site?.routes]
+    return JSON.stringify([code, subject, about && hostOf(about), ...place])
+  })
+  return [...unique.values()].flatMap(same => same.slice(0, 1))
+}

@@ -1,0 +1,286 @@
+/** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
+import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
+import { isBalancer, poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
+import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
+import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { Replicas } from '../../../replicas/autoscaler/index.ts'
+import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from './facts.ts'
+
+/** An event counts as recent for this long. */
+export const RECENT_MS = 10 * 60_000
+/** A server or member flaps from this many recent failures. */
+export const FLAPS_MIN = 3
+/** Most applications are ready within this time. */
+const START_MS = 10_000
+/** Kinds of records that prove that a member, server or service existed. */
+const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
+
+/** The least fields of an alert that a rule finds. */
+export interface Named {
+  /** All facts, not only those about the subject. */
+  readonly facts: Facts
+  /** The name that sentences use. */
+  readonly name: string
+}
+
+/** One server, as HAProxy, gossip, its host and Docker see it. Each view can be missing. */
+export interface Case extends Named {
+  readonly server?: ServerFacts | undefined
+  readonly member?: MemberFacts | undefined
+  readonly service?: ServiceFacts | undefined
+  /** The requests that a container with labels wants. */
+  readonly site?: ContainerSite | undefined
+  /** An operator's drain that is not undone. */
+  readonly drain?: DrainFacts | undefined
+  /** A fault of this server that outlier detection sees now. */
+  readonly detection?: Detection | undefined
+}
+
+export type Part = Exclude<keyof Case, keyof Named>
+
+/** A case that is sure to have a part. The words of an alert get the part that its rule has found. */
+export type CaseWith<P extends Part> = Case & { readonly [Key in P]-?: NonNullable<Case[Key]> }
+
+export function hasPart<P extends Part>(about: Case, part: P): about is CaseWith<P> {
+  return about[part] !== undefined
+}
+
+/** The fields of an alert about a service or pool with `scale`. */
+export interface ReplicasCase extends Named {
+  readonly replicas: Replicas
+}
+
+/** True if HAProxy's check only connects, with or without TLS. */
+export function checksOnlyPort({ check }: ServerFacts): boolean {
+  return /L[46]OK/.test(check?.status ?? '')
+}
+
+/**
+ * Makes cases for all servers, for services and containers that match no server, and for members with neither.
+ */
+export function makeCases(facts: Facts): Case[] {
+  const { servers, members, services, containers = [] } = facts
+  const sitesByServer = new Map(containers.map(site => [`${site.pool} ${site.address}`, site]))
+  const used = new Set<unknown>()
+  const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
+    // A server's name, such as `web-2:3000`, can also be the whole name of a member.
+    const member =
+      members.find(({ name }) => name === server?.name) ?? members.find(({ name }) => name === node)
+    used.add(member).add(service)
+    const drain = findDrain(facts, server, member)
+    const detection = facts.balancer?.detections.find(
+      detection => detection.server === server?.name && detection.pool === server?.pool,
+    )
+    const site = server && sitesByServer.get(`${server.pool} ${server.address}`)
+    used.add(site)
+    return {
+      facts,
+      name: site?.container.name ?? name,
+      server,
+      member,
+      service,
+      site,
+      drain,
+      detection,
+    }
+  }
+  const serverCases = servers.map(server => {
+    // The host of a listed server can have the name of a member, but that member does not announce it.
+    const memberName = isListed(server) ? '' : memberNameOf(server)
+    const service = services.find(
+      ({ node, pool, port }) =>
+        node === memberName &&
+        pool === server.pool &&
+        (port === undefined || server.address.endsWith(`:${port}`)),
+    )
+    return makeCase(server.name, memberName, server, service)
+  })
+  const serviceCases = services
+    .filter(service => !used.has(service))
+    .map(service => makeCase(nameOf(service, facts), service.node, undefined, service))
+  const siteCases = containers
+    .filter(site => !used.has(site))
+    .map((site): Case => ({ facts, name: site.container.name, site }))
+  const memberCases = members
+    .filter(member => !used.has(member))
+    .map(({ name }) => makeCase(name, name))
+  return [...serverCases, ...serviceCases, ...siteCases, ...memberCases]
+}
+
+/** Returns the name by which people know a pool: `shop.example.org` for `site_shop_example_org`. */
+export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string {
+  return titles?.get(pool) ?? pool
+}
+
+/** Returns for example `pool web`, or `site shop.example.org` for a pool of labels. */
+export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined): string | undefined {
+  if (pool === undefined) return undefined
+  return facts.titles?.has(pool) ? `site ${titleOf(facts, pool)}` : `pool ${pool}`
+}
+
+/** Returns the pools of the server, service or member, even if it is not ready. */
+export function poolsOf({ server, service, member, site }: Case): string[] {
+  if (server !== undefined) return [server.pool]
+  if (site !== undefined) return site.pool === undefined ? [] : [site.pool]
+  if (service !== undefined) return service.pool === undefined ? [] : [service.pool]
+  const poolsOfEndpoints = (member?.endpoints ?? []).map(({ pool }) => pool)
+  // If a service is not ready, the tag of its pool is empty, and the member has no endpoint for
+  // it.
+  return [...poolsOfEndpoints, ...poolsIn(member?.tags ?? {})]
+}
+
+/** True if a record or a drain with this name is about the case's server or member. */
+function isAbout(name: unknown, { server, member }: Pick<Case, 'server' | 'member'>): boolean {
+  const names = [server?.name, server?.address, server && memberNameOf(server), member?.name]
+  return name !== undefined && names.includes(name as string)
+}
+
+/** Returns the pool from which the server was removed last, the time, and the code of the reason. */
+export function lastRemoval({ facts, name }: Case) {
+  for (const record of facts.records.toReversed()) {
+    const removal = changesIn(record).findLast(({ server, after }) => server === name && after === null)
+    if (removal !== undefined)
+      return { pool: removal['pool'] as string | undefined, at: record.at, why: removal.why?.code }
+  }
+  return undefined
+}
+
+/** Returns the changes of servers in a record. */
+export function changesIn(record: HistoryRecord) {
+  return record.kind === 'receipt' ? record.changes : []
+}
+
+/** Converts HAProxy's status of a server, such as `DOWN 1/2`, to a code. */
+export function haproxyState({
+  status = '',
+}: Partial<ServerFacts> = {}): 'maint' | 'drain' | 'down' | 'up' {
+  if (status.startsWith('MAINT')) return 'maint'
+  if (status.startsWith('DRAIN')) return 'drain'
+  return status.startsWith('DOWN') ? 'down' : 'up'
+}
+
+/** Returns the report that the pool of a server in traffic answers nothing. Only its balancer has that. */
+export function silentPool({ facts, server }: Case) {
+  if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
+  const silent = facts.balancer?.detections.filter(report => report.detector === 'silent pool')
+  return silent?.find(({ pool }) => pool === server.pool)
+}
+
+/** Finds a pool that an alive member announces, but no balancer has. */
+export function unknownPool({ facts: { pools }, member }: Case): string | undefined {
+  if (member?.status !== 'alive' || pools.length === 0) return undefined
+  const endpoints = member.endpoints.filter(({ isLabeled }) => !isLabeled) // containers have alerts of their own
+  return endpoints.find(({ pool }) => !pools.some(({ name }) => name === pool))?.pool
+}
+
+/** True for a ready container of this host whose pool no balancer that has answered has. */
+export function isUnknownSite({ facts: { pools, balancer }, site }: Case): boolean {
+  if (balancer !== undefined || site?.pool === undefined || site.reason !== undefined) return false
+  return pools.length > 0 && !pools.some(({ name }) => name === site.pool)
+}
+
+/** Returns the server's last command, if it was a drain that was refused recently. */
+export function refusedDrain(about: Case) {
+  const commands = about.facts.records.filter(record => record.kind === 'command')
+  const command = commands.findLast(({ server }) => isAbout(server, about))
+  const isRefused = command?.why?.code === 'below-minimum'
+  return command !== undefined && isRefused && isRecent(about, command.at) ? command : undefined
+}
+
+/** Counts how often the member has failed in the last ten minutes. */
+export function recentFailures(about: Case): number {
+  const records = about.facts.records.filter(record => record.kind === 'member')
+  return records.filter(
+    ({ member, event, at }) =>
+      member === about.member?.name && event === 'failed' && isRecent(about, at),
+  ).length
+}
+
+function isRecent({ facts }: Case, at: string): boolean {
+  return facts.nowMs - Date.parse(at) < RECENT_MS
+}
+
+/** True if the server goes down repeatedly, and its status has changed recently. */
+export function isFlappingInHaproxy(about: Case): boolean {
+  const { downs = 0, statusAgeMs = Number.POSITIVE_INFINITY } = about.server ?? {}
+  return downs >= FLAPS_MIN && statusAgeMs < RECENT_MS
+}
+
+type Tagged = Pick<MemberFacts, 'tags'>
+
+/** Finds a pool whose tag is empty. Then the member's service for this pool is not ready. */
+export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
+  return unreadyPoolsIn(member?.tags ?? {})[0]
+}
+
+/** Returns the last change that somebody made in HAProxy by hand, if it is recent. */
+export function recentDrift({ facts }: Named) {
+  const last = facts.balancer?.drifts.at(-1)
+  return last !== undefined && last.agoMs <= RECENT_MS ? last : undefined
+}
+
+/** Returns the newest record that proves that the search term has named something. */
+export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
+  return records.findLast(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))
+}
+
+/** True if the service has been in its state for a shorter time than a start usually takes. */
+export function isWithinStartTime({ service }: Case): boolean {
+  return (service?.stateAgeMs ?? 0) < START_MS
+}
+
+/** Returns the balancers that have left the ring on purpose. */
+export function leftBalancers({ facts }: Named): string[] {
+  const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))
+  return left.map(({ name }) => name)
+}
+
+/** Returns the shared addresses that only this balancer can hold. */
+export function withoutBackup({ facts }: Named): AddressReport[] {
+  return facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === facts.node))
+}
+
+/** Returns the host of a container, or of another node's service without a pool. The name alone does not tell it. */
+export function hostOf({ site, service, facts }: Case): string | undefined {
+  const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
+  return site?.container.host ?? (isRemoteWorker ? service?.node : undefined)
+}
+
+/** True if the case's member has failed or left. */
+export function isOff({ member }: Pick<Case, 'member'>): boolean {
+  return member?.status === 'failed' || member?.status === 'left'
+}
+
+/** Returns the failed members, without those that an operator has drained. */
+export function lostMembers({ facts }: Pick<Case, 'facts'>): string[] {
+  const drains = facts.drains.filter(({ takenBack, pool }) => !takenBack && pool === undefined)
+  return facts.cluster.failed.filter(name => !drains.some(({ server }) => server === name))
+}
+
+function memberNameOf({ pool, name, address }: ServerFacts): string {
+  return memberOf(toNamedServer(pool, name, address))
+}
+
+/**
+ * Returns the service's own name if it has no pool, or if the user typed this name. Otherwise
+ * names it like a server: by its node, with the port if the pool already has a server of this
+ * node.
+ */
+function nameOf({ node, name, pool, port }: ServiceFacts, { servers, isAboutService }: Facts): string {
+  if (pool === undefined || isAboutService) return name
+  const isNodeInPool = servers.some(server => server.pool === pool && memberNameOf(server) === node)
+  return isNodeInPool && port !== undefined ? `${node}:${port}` : node
+}
+
+function findDrain(
+  { drains }: Facts,
+  server?: ServerFacts,
+  member?: MemberFacts,
+): DrainFacts | undefined {
+  return drains.find(
+    drain =>
+      !drain.takenBack &&
+      (drain.pool === undefined || drain.pool === server?.pool) &&
+      isAbout(drain.server, { server, member }),
+  )
+}

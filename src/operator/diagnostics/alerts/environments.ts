@@ -1,0 +1,30 @@
+/** Finds services that run with different variables on different hosts. */
+import { groupBy } from '../../../base/tools/index.ts'
+import type { EnvironmentFacts } from './facts.ts'
+
+export interface EnvironmentDifference {
+  /** The name of the service. */
+  readonly name: string
+  readonly variables: readonly string[]
+  /** The hosts, grouped by their values. The largest group is first. */
+  readonly groups: readonly (readonly string[])[]
+}
+
+export function environmentDifferences(all: readonly EnvironmentFacts[]): EnvironmentDifference[] {
+  return [...groupBy(all, ({ service }) => service)].flatMap(([name, environments]) => {
+    const hosts = environments.map(({ node, variables }) => ({
+      node,
+      digests: new Map(variables.map(({ name, digest }) => [name, digest])),
+    }))
+    const names = new Set(hosts.flatMap(({ digests }) => [...digests.keys()]))
+    const differs = (variable: string) =>
+      new Set(hosts.map(({ digests }) => digests.get(variable))).size > 1
+    const variables = [...names].filter(differs).sort()
+    if (variables.length === 0) return []
+    const alike = groupBy(hosts, ({ digests }) =>
+      variables.map(variable => digests.get(variable)).join(),
+    )
+    const groups = [...alike.values()].map(same => same.map(({ node }) => node).sort())
+    return { name, variables, groups: groups.sort((a, b) => b.length - a.length) }
+  })
+}

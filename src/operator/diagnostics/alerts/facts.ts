@@ -1,0 +1,144 @@
+/** The facts from which rules make alerts: those of this agent, and those that others have told it. Times are ages in ms. */
+import type {
+  AddressReport,
+  DrainReport,
+  HistoryRecord,
+  HostEnvironment,
+  HostPoolFacts,
+  HostServerFacts,
+  HostServiceFacts,
+  MemberReport,
+  SharedAlert,
+} from '../../../cluster/api/index.ts'
+import type { Endpoint } from '../../../cluster/tags/index.ts'
+import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
+import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
+import type { Detection, Source } from '../../../balancer/pool/index.ts'
+import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { Replicas } from '../../../replicas/autoscaler/index.ts'
+import type { RequestAlert } from './request-alert.ts'
+import type { ModuleAlert } from './types/raised.ts'
+
+/** A service, as the agent of its host sees it. */
+export type ServiceFacts = HostServiceFacts & {
+  readonly node: string
+  /** The last lines of output, or those of a recent failure. Only of this host's services. */
+  readonly lines?: readonly string[]
+}
+
+/** True if the service is ready, and has not failed recently. */
+export function isWell({ state, isFrozen, failure, tooLarge }: HostServiceFacts): boolean {
+  return state === 'ready' && !isFrozen && failure === undefined && tooLarge === undefined
+}
+
+export type PoolFacts = HostPoolFacts & { readonly balancer: string }
+
+export type ServerFacts = HostServerFacts & {
+  readonly balancer: string
+  /** Only this node's own balancer tells it. */
+  readonly source?: Source | undefined
+}
+
+export type EnvironmentFacts = HostEnvironment & { readonly node: string }
+
+/** An error that another agent has found. */
+export type ReportedAlert = SharedAlert & { readonly node: string }
+
+/** An alert that a part of this agent has raised: a code with its fields. */
+export type RaisedAlert = ModuleAlert | RequestAlert
+
+/** The facts that one agent knows without asking others. */
+export interface AgentFacts {
+  readonly services: readonly ServiceFacts[]
+  readonly servers: readonly ServerFacts[]
+  readonly pools: readonly PoolFacts[]
+}
+
+/** A member, as this node sees it. */
+export interface MemberFacts extends MemberReport {
+  readonly statusAgeMs?: number | undefined
+  /** Number of recent failures. */
+  readonly failures: number
+  /** True if the member is back, but still counts as failed, because it has failed so often. */
+  readonly isUnstable: boolean
+  readonly endpoints: readonly Endpoint[]
+  /** Why balancers refuse the member's tags, name or address, as sentences. */
+  readonly refused: readonly string[]
+  /** Another member that already has the same endpoint. */
+  readonly rival?: { readonly name: string; readonly endpoint: string } | undefined
+}
+
+/** This node's HAProxy. */
+export interface BalancerFacts {
+  readonly version: string
+  /** The state of HAProxy, such as `ready` or `unreachable`. */
+  readonly haproxy: string
+  readonly pid?: number | undefined
+  readonly reloads: number
+  /** Why HAProxy does not have the newest pools or configuration. */
+  readonly problem?: BalancerProblem | undefined
+  readonly drifts: readonly (Omit<DriftReport, 'atMs'> & { readonly agoMs: number })[]
+  /** Settings that the template lacks. */
+  readonly missingSettings: readonly MissingSetting[]
+  /** The detections that currently change how servers get traffic. */
+  readonly detections: readonly Detection[]
+}
+
+/** The ring, as this node sees it. */
+export interface ClusterFacts {
+  /** Numbers of members with the status `alive` and `left`. */
+  readonly alive: number
+  readonly left: number
+  readonly failed: readonly string[]
+  /** The largest number of members that failed within half a minute. */
+  readonly failedTogether: number
+  /** Names of the alive balancers. */
+  readonly balancers: readonly string[]
+  /** True if Traefik fetches the ring's servers from an alive member. */
+  readonly hasTraefik?: boolean
+  /** True if this node has a join list, but no other member was found. */
+  readonly isAlone: boolean
+}
+
+/** A drain. If no other balancer was asked, some fields are missing. */
+export type DrainFacts = Omit<DrainReport, 'done' | 'balancers'> & Partial<DrainReport>
+
+/** All facts for a question, from all agents that have answered. */
+export interface Facts extends AgentFacts {
+  /**
+   * The name that the user typed after `muster why`. Undefined: the question is about this node.
+   */
+  readonly searchTerm?: string | undefined
+  readonly node: string
+  /** True if the question is about a service of this host. */
+  readonly isAboutService: boolean
+  readonly members: readonly MemberFacts[]
+  readonly drains: readonly DrainFacts[]
+  /** The shared addresses. A node that is not a balancer has them only if the question may be about one. */
+  readonly addresses: readonly AddressReport[]
+  /** All services and pools with `scale` in the ring. */
+  readonly scaled: readonly Replicas[]
+  /** Wall clock time in ms, for the age of drains and records. */
+  readonly nowMs: number
+  /** The journal's records about the search term or this node, the newest last. */
+  readonly records: readonly HistoryRecord[]
+  /** The containers with labels that the question is about. */
+  readonly containers?: readonly ContainerSite[]
+  /** Where this balancer sends the requests, if the search term is a host name with routes. */
+  readonly routes?: readonly { readonly route: string; readonly pool: string }[]
+  /** The default pools that answer 404, because they have never been used. */
+  readonly unusedPools?: readonly string[]
+  /** The names for people of the pools that labels have made. `titleOf` reads them. */
+  readonly titles?: ReadonlyMap<string, string>
+  /** Undefined if this node is not a balancer. */
+  readonly balancer?: BalancerFacts | undefined
+  readonly cluster: ClusterFacts
+  readonly raised: readonly RaisedAlert[]
+  readonly reported: readonly ReportedAlert[]
+  readonly environments: readonly EnvironmentFacts[]
+  /** True if other agents cannot be asked, because the ring has no key. */
+  readonly needsKey: boolean
+  readonly journalProblem?: string | undefined
+  /** Agents that did not answer. */
+  readonly silent: readonly string[]
+}

@@ -1,0 +1,211 @@
+import { expect, test } from 'vitest'
+import {
+  CLUSTER,
+  DOWN,
+  MEMBER,
+  type Otherwise,
+  POOL,
+  SERVER,
+  SERVICE,
+  withFacts,
+} from '../../../../test/support/sample-facts.ts'
+import { isAtLeast, MISSING } from '../../../base/tools/index.ts'
+import { shareTags } from '../../../cluster/tags/index.ts'
+import { emptyShare, type Peer, type Share } from '../../../cluster/tags/share.ts'
+import type { Demand } from '../../../replicas/autoscaler/index.ts'
+import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
+import { causeOf, nextStepOf, sentenceOf } from './alert.ts'
+import { alertsOf, sleepingPools } from './alerts.ts'
+
+const SHARE = emptyShare({ min: 3, max: 12, pool: 'web', number: 5, room: 1 })
+const DEMAND: Demand = {
+  pool: 'web',
+  service: 'web',
+  min: 3,
+  max: 12,
+  wanted: 5,
+  need: 4.56,
+  ready: 5,
+  requestsPerSecond: 140.2,
+  reason: { code: 'traffic' },
+  troubles: [],
+}
+
+interface Ring {
+  readonly a?: Partial<Share>
+  readonly b?: Partial<Share> & { readonly status?: 'failed' }
+  readonly both?: Partial<Share>
+  /** Null: no balancer is alive. */
+  readonly demand?: Partial<Demand> | null
+  readonly override?: number
+  readonly facts?: Otherwise
+}
+
+/** The facts of `muster why web` on lb-1. The hosts a and b have three and two replicas. */
+function factsOf(ring: Ring) {
+  const demands = ring.demand === null ? [] : [{ ...DEMAND, ...ring.demand }]
+  const host = (name: string, share: Share, status: Peer['status'] = 'alive') => ({
+    name,
+    status,
+    shares: new Map([['web', share]]),
+    balancer: undefined,
+    tags: { 'pool.web': '', ...shareTags('web', share) },
+  })
+  const hosts = [
+    host('a', { ...SHARE, serving: 3, ...ring.both, ...ring.a }),
+    host('b', { ...SHARE, serving: 2, ...ring.both, ...ring.b }, ring.b?.status),
+  ]
+  const balancers = demands.map(({ wanted }): Peer => {
+    const balancer = { wanted: new Map([['web', wanted]]), isDown: () => false }
+    return { name: 'lb-1', status: 'alive', shares: new Map(), balancer }
+  })
+  return withFacts({
+    searchTerm: 'web',
+    members: hosts.map(({ name, status, tags }) => ({ ...MEMBER, name, status, tags, endpoints: [] })),
+    servers: [],
+    cluster: { ...CLUSTER, balancers: balancers.map(({ name }) => name) },
+    scaled: replicasIn({
+      deployerOf: () => 'lb-9',
+      members: [...hosts, ...balancers],
+      demands,
+      overrideOf: () => ring.override,
+      detailOf: () => 'its own words',
+    }),
+    ...ring.facts,
+  })
+}
+
+const doctorOn = (ring: Ring) => alertsOf({ ...factsOf(ring), searchTerm: undefined })
+const without = (obstacle: Share['obstacle']) => ({ room: 0, obstacle })
+const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
+const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
+
+test.each<[Ring, string]>([
+  [{}, 'web: 5 replicas (3 to 12). 140 requests/s need 4.6.'],
+  [
+    { b: { serving: 0, starting: 2 } },
+    'web: 5 replicas (3 to 12), 3 serving, 2 starting. 140 requests/s need 4.6.',
+  ],
+  [{ both: { min: 5, max: 5 } }, 'web: 5 replicas. The number is fixed.'],
+  [
+    { override: 20 },
+    'web: 20 replicas (3 to 12), 5 serving. Set by hand, until: muster scale web --auto.',
+  ],
+  [
+    {
+      demand: {
+        need: 0,
+        requestsPerSecond: 0,
+        reason: { code: 'earlier-peak', agoMs: 60_000, fallsInMs: 540_000 },
+      },
+    },
+    'web: 5 replicas (3 to 12). No requests come. More were needed 1 m ago; the number falls in 9 m.',
+  ],
+  [
+    { demand: null },
+    'web: 5 replicas (3 to 12). No balancer counts its requests, so the number stays.',
+  ],
+  [
+    { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL },
+    'web: 0 replicas (0 to 12). No request has come lately; the next one starts a replica.',
+  ],
+])('muster why says how many replicas there are, and why: %#', (ring, sentence) => {
+  expect(alertsOf(factsOf(ring)).map(sentenceOf)[0]).toBe(sentence)
+})
+
+test.each<[string, Ring, string]>([
+  ['at-max', { demand: { troubles: ['at-max'] } }, 'requests wait. Raise services.web.scale.max'],
+  [
+    'needs-concurrency',
+    { demand: { troubles: ['needs-concurrency'] } },
+    'Add `concurrency: N` to services.web.scale',
+  ],
+  ['replicas-no-help', { demand: { troubles: ['no-help'] } }, 'the number stays at 5'],
+  ['hosts-busy', { demand: { troubles: ['hosts-busy'] } }, 'Add a host'],
+  [
+    'too-few-replicas',
+    { a: without('full'), b: { serving: 0, ...without('no-memory') } },
+    'web has 3 of 5 replicas: no more can start on a (at its limit), b (no memory for more). Add a host, or free some memory',
+  ],
+  [
+    'no-image',
+    { b: without('no-image') },
+    'b cannot get the image of web, so no replica starts there: its own words',
+  ],
+  ['starts-fail', { b: without('starts-fail') }, 'replicas of web keep failing on b: its own words'],
+  ['starts-fail', { both: without('starts-fail') }, 'keep failing on every host'],
+  [
+    'scale-differs',
+    { b: { min: 4, max: 6 } },
+    '(3 to 12 on a; 4 to 6 on b). The highest limits count: 4 to 12',
+  ],
+  [
+    'no-other-place',
+    { a: without('full'), b: { isEmptied: true } },
+    'web has no other place, so replicas stay on the drained b',
+  ],
+  ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web that lb-9 has reported'],
+  ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
+  ['set-by-hand', { override: 5 }, 'to undo: muster scale web --auto'],
+  ['host-lost', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],
+  [
+    'host-lost',
+    {
+      a: { serving: 5 },
+      b: { status: 'failed' },
+      facts: {
+        servers: ['b:1', 'b:2'].map(name => ({ ...DOWN, name, address: `10.0.0.7${name.slice(1)}` })),
+      },
+    },
+    'b failed 9 s ago, its agent or host does not respond; other hosts have replaced it: web has 5 of 5 replicas',
+  ],
+])('doctor has one alert, %s, whose sentence says what is wrong', (code, ring, words) => {
+  const alerts = doctorOn(ring)
+  expect(alerts).toMatchObject([{ code }])
+  expect(alerts.map(sentenceOf)[0]).toContain(words)
+  const texts = alerts.flatMap(alert => [sentenceOf(alert), causeOf(alert), nextStepOf(alert).advice])
+  expect(texts.filter(text => text.includes(MISSING))).toEqual([])
+})
+
+const STARTING = { ...SERVICE, node: 'b', name: 'web.2', state: 'starting', stateAgeMs: 40_000 }
+
+test.each<[string, Ring]>([
+  ['a host runs no replica', { a: { serving: 5 }, b: { serving: 0 } }],
+  ['a replica starts slowly', { b: { serving: 0, starting: 2 }, facts: { services: [STARTING] } }],
+  [
+    'the balancer takes a new replica in',
+    {
+      b: { serving: 1, starting: 1 },
+      facts: { servers: [{ ...SERVER, name: 'b', state: 'entering' }] },
+    },
+  ],
+  ['a drained host waits for its replacements', { b: { isEmptied: true } }],
+  ['the only host with room still pulls its image', { a: without('full'), b: { serving: 0, room: 0 } }],
+  ['all hosts are full, but no replica is missing', { both: without('full') }],
+  ['the pool sleeps', { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL }],
+  [
+    'the pool wakes up',
+    {
+      both: { min: 0, serving: 0 },
+      b: { starting: 1 },
+      demand: { min: 0, wanted: 1 },
+      facts: EMPTY_POOL,
+    },
+  ],
+])('nothing is wrong if %s', (_, ring) => {
+  expect(doctorOn(ring).map(({ code }) => code)).toEqual(['well'])
+  expect(
+    alertsOf(factsOf(ring))
+      .filter(alert => isAtLeast('warning', alert))
+      .map(sentenceOf),
+  ).toEqual([])
+})
+
+test('a pool at min: 0 does not sleep if its replica crashes', () => {
+  const crashed = { ...STARTING, state: 'backoff', reason: 'exit status 1' }
+  const waking = { both: { min: 0, serving: 0 }, demand: { min: 0, wanted: 1 } }
+  expect(sleepingPools(factsOf({ ...waking, facts: EMPTY_POOL }))).toEqual(['web'])
+  expect(sleepingPools(factsOf({ ...waking, facts: { ...EMPTY_POOL, services: [crashed] } }))).toEqual(
+    [],
+  )
+})

@@ -1,0 +1,60 @@
+/** Answers the questions about replicas that rules and sentences share. */
+import { sumOf } from '../../../base/tools/index.ts'
+import type { Obstacle } from '../../../cluster/tags/share.ts'
+import type { DemandTrouble, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
+import type { Case, Named, ReplicasCase } from './cases.ts'
+
+/** True if replicas are missing, and no host can start one. A host that pulls its image has no obstacle. */
+export function isBlocked(replicas: Replicas): boolean {
+  return replicas.serving + replicas.starting < replicas.number && hasNoRoom(replicas)
+}
+
+/** Returns the drained hosts whose replicas must stay, because no other host can take them. */
+export function stuckHosts(replicas: Replicas): ReplicaHost[] {
+  const others = replicas.hosts.filter(({ isEmptied }) => !isEmptied)
+  const isStuck =
+    sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.number && hasNoRoom(replicas)
+  return isStuck ? replicas.hosts.filter(({ isEmptied, serving }) => isEmptied && serving > 0) : []
+}
+
+export function hostsWith({ replicas }: ReplicasCase, obstacle: Obstacle): ReplicaHost[] {
+  return replicas.hosts.filter(host => host.obstacle === obstacle && !host.isEmptied)
+}
+
+/** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
+export function hasTrouble({ replicas }: ReplicasCase, title: DemandTrouble): boolean {
+  const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
+  return isUseful && replicas.demand?.troubles.includes(title) === true
+}
+
+export function isSetByHand(replicas: Replicas | undefined): boolean {
+  return replicas?.why.code === 'scale-by-hand'
+}
+
+/** True if the pool may be empty on purpose, until a request comes and its replica has started. */
+export function maySleep({ facts, name }: Named): boolean {
+  const replicas = facts.scaled.find(({ pool }) => pool === name)
+  if (replicas === undefined || isBlocked(replicas)) return false
+  return isSetByHand(replicas) ? replicas.number === 0 : replicas.min === 0
+}
+
+/** Returns the services with `scale` that the case's member has, or had before it failed. */
+export function sharedBy({ facts, member }: Case): Replicas[] {
+  return facts.scaled.filter(({ hosts, lostHosts }) =>
+    [...hosts, ...lostHosts].some(({ name }) => name === member?.name),
+  )
+}
+
+/** Returns the service with `scale` of which the case's instance is a replica, such as `web` for `web.2`. */
+export function replicasOfInstance({ facts, service }: Case): Replicas | undefined {
+  const names = [service?.name, service?.name.replace(/\.\d+$/, '')]
+  return facts.scaled.find(
+    ({ name, hosts }) => names.includes(name) && hosts.some(host => host.name === service?.node),
+  )
+}
+
+function hasNoRoom({ hosts, lostHosts }: Replicas): boolean {
+  const isClosed = ({ obstacle, isEmptied, isOutdated }: ReplicaHost) =>
+    obstacle !== undefined || isEmptied || isOutdated
+  return hosts.length + lostHosts.length > 0 && hosts.every(isClosed)
+}

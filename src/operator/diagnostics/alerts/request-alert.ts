@@ -1,0 +1,43 @@
+/** The codes and fields of the alerts that only the requests of this balancer show. */
+import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
+
+/** Why some requests of a pool have failed. */
+export interface RequestCause {
+  readonly code: LastingCause | 'answer-broken' | 'call-failed' | 'request-abandoned' | 'error-answer'
+  readonly pool: string
+  /** For example `GET /export`. The most frequent is first. */
+  readonly requests: readonly string[]
+  /** The shortest duration of these requests. */
+  readonly tookMs: number
+}
+
+/** A setting or a repair helps against these causes. So each is an alert for ten minutes. */
+export const LASTING_CAUSES = [
+  'request-crashes',
+  'request-timed-out',
+  'upload-timed-out',
+  'answer-timed-out',
+  'answer-refused',
+] as const
+type LastingCause = (typeof LASTING_CAUSES)[number]
+
+export type RequestAlert =
+  | (RequestCause & { readonly code: LastingCause })
+  /** `failed` is the number of the last 10 s. */
+  | {
+      readonly code: 'requests-fail'
+      readonly pool: string
+      readonly failed: number
+      readonly cause?: RequestCause | undefined
+    }
+  /** In the last ten minutes, HAProxy has refused many requests that were too large, or not HTTP. Its log does not tell which. */
+  | { readonly code: 'request-too-large'; readonly refused: number }
+  /** All servers of the pool have reached their `maxconn`. */
+  | { readonly code: 'requests-queue'; readonly pool: string; readonly queued: number }
+  | ({ readonly code: 'connections-full' } & NonNullable<NotableVisitors['full']>)
+  /** Most requests come with `X-Forwarded-For` from addresses that are not in `trusted_proxies`. */
+  | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
+  /** The site was busy with `rate` requests a second, and suddenly gets none. */
+  | { readonly code: 'no-requests'; readonly rate: number }
+  /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */
+  | { readonly code: 'cut-off'; readonly isLinkDown: boolean }

@@ -1,0 +1,79 @@
+/** Joins the sentences of all modules, for reports, the journal and the log. */
+import { CERTIFICATE_SENTENCES, type CertificateMessage } from '../../../balancer/acme/sentences.ts'
+import { type Log, type LogFields, sentenceMaker } from '../../../base/tools/index.ts'
+import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/deploy/sentences.ts'
+import { DRAIN_SENTENCES, type PoolBelowMinimum } from '../../../balancer/drain/sentences.ts'
+import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
+import { DRIFTS, SETTINGS } from '../../../balancer/haproxy/sentences.ts'
+import type { Detection, Reason } from '../../../balancer/pool/index.ts'
+import { DETECTIONS, SERVER_REASONS } from '../../../balancer/pool/sentences.ts'
+import { CONTAINER_SENTENCES, type ContainerReason } from '../../../balancer/routes/sentences.ts'
+import { SCALE_REASONS, type ScaleReason } from '../../../replicas/autoscaler/sentences.ts'
+import { REPLICA_SENTENCES, type ReplicaMessage } from '../../../replicas/scheduler/sentences.ts'
+import { SERVICE_REASONS, type ServiceMessage } from '../../../host/supervisor/sentences.ts'
+import { MOVE_SENTENCES, type MoveMessage } from '../../../balancer/vip/sentences.ts'
+import { type ModuleAlert, RAISED_ALERTS } from './types/raised.ts'
+
+/** Any message that has a field `code`. */
+export type CodedMessage =
+  | ModuleAlert
+  | Reason
+  | ServiceMessage
+  | ContainerReason
+  | MoveMessage
+  | NonNullable<CertificateMessage['also']>
+  | PoolBelowMinimum
+  | ScaleReason
+  | ReplicaMessage
+  | Rollout
+
+/** Maps the field that has the code of a message to the sentences for such codes. */
+export const SENTENCES = {
+  code: {
+    ...RAISED_ALERTS,
+    ...SERVER_REASONS,
+    ...SERVICE_REASONS,
+    ...CONTAINER_SENTENCES,
+    ...MOVE_SENTENCES,
+    ...CERTIFICATE_SENTENCES,
+    ...DRAIN_SENTENCES,
+    ...SCALE_REASONS,
+    ...REPLICA_SENTENCES,
+    ...ROLLOUT_SENTENCES,
+  },
+  detector: DETECTIONS,
+  setting: SETTINGS,
+  outcome: DRIFTS,
+}
+
+export const toSentence = sentenceMaker<
+  CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
+>(SENTENCES)
+
+/** Returns the two fields that reports and journal records have: the message, and its sentence. */
+export function reasonFields<R extends CodedMessage>(
+  why: R,
+): { readonly reason: string; readonly why: R } {
+  return { reason: toSentence(why), why }
+}
+
+/** Returns a log that writes each field with a known code as its sentence. */
+export function logWithSentences(log: Log): Log {
+  const convert = (fields: LogFields) =>
+    Object.fromEntries(
+      Object.entries(fields).map(([key, value]) => [key, isKnown(value) ? toSentence(value) : value]),
+    )
+  return {
+    error: (fields, sentence) => log.error(convert(fields), sentence),
+    warn: (fields, sentence) => log.warn(convert(fields), sentence),
+    info: (fields, sentence) => log.info(convert(fields), sentence),
+    debug: (fields, sentence) => log.debug(convert(fields), sentence),
+    child: fields => logWithSentences(log.child(fields)),
+  }
+}
+
+function isKnown(value: unknown): value is CodedMessage | Detection {
+  if (typeof value !== 'object' || value === null) return false
+  const { code = '', detector = '' } = value as { code?: string; detector?: string }
+  return Object.hasOwn(SENTENCES.code, code) || Object.hasOwn(DETECTIONS, detector)
+}

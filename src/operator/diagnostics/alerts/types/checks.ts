@@ -1,0 +1,153 @@
+/** Diagnoses of a server that fails HAProxy's checks, or the agent's own probe. */
+import { type Advice, ifKnown, NO_ANSWER, quoteLine, say } from '../../../../base/tools/index.ts'
+import { type Case, type CaseWith, hasPart, type Named } from '../cases.ts'
+import { nameAndTraffic, typesOf, whyCommand } from './parts.ts'
+
+type ServerCase = CaseWith<'server'>
+
+/** The ways in which a check fails. Each is the end of a sentence. */
+const FAILURES = {
+  status: about =>
+    say`${request(about)} answered ${answer(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
+  refused: about =>
+    say`nothing listens on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
+  timeout: about =>
+    say`${request(about)} was not answered within the check's timeout${howOften(about)}: the process is frozen or overloaded, or its host is`,
+  unreachable: about =>
+    say`no connection to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be off or disconnected, or packets are dropped on the way`,
+  tls: about => say`TLS fails${haproxyWords(about)}${howOften(about)}`,
+  socket: about => say`HAProxy cannot make a connection${haproxyWords(about)}${howOften(about)}`,
+  answer: about => {
+    const { server, facts } = about
+    const expected = facts.pools.find(({ name }) => name === server.pool)?.expects
+    if (expected)
+      return say`${server.address} does not give the answer that the check expects (${expected})${howOften(about)}`
+    if (server.check?.words) return say`HAProxy reports${haproxyWords(about)}${howOften(about)}`
+    return say`${request(about)}: ${server.probe?.problem ?? server.check?.status}`
+  },
+} satisfies Record<string, (about: ServerCase) => string>
+type CheckFailure = keyof typeof FAILURES
+
+export const CHECK_ALERTS = typesOf<ServerCase>('server')({
+  'check-fails': {
+    level: 'error',
+    sentence: checkSentence,
+    title: {
+      present: ['fails the health check', 'fail the health check'],
+      past: 'failed the health check',
+    },
+    cause: about =>
+      checkFailureOf(about) === 'status'
+        ? say`The health check of ${about.name} answered ${answer(about)}${ifKnown`: ${quoteLine(about.server.probe?.body)}`}`
+        : undefined,
+    advice: about => ['Repair the application, or correct its health check.', whyCommand(about)],
+  },
+  'refused-connection': {
+    level: 'error',
+    sentence: checkSentence,
+    title: {
+      present: ['does not take connections', 'do not take connections'],
+      past: 'did not take connections',
+    },
+    cause: ({ server }) => say`Nothing listens on ${server.address}`,
+  },
+  timeout: {
+    level: 'error',
+    sentence: checkSentence,
+    title: NO_ANSWER,
+    cause: ({ name }) => say`The health check of ${name} gets no answer in time`,
+  },
+  unreachable: {
+    level: 'error',
+    sentence: checkSentence,
+    title: NO_ANSWER,
+    cause: about => say`HAProxy gets no connection to ${about.server.address}${haproxyWords(about)}`,
+    advice: checkTheHost,
+  },
+})
+
+/** The failures by HAProxy's `check_status`. All others are `answer`. */
+const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
+  ['L4CON', 'refused'],
+  ['L4TOUT', 'unreachable'],
+  ['L6RSP', 'tls'],
+  ['L6TOUT', 'timeout'],
+  ['L7STS', 'status'],
+  ['L7TOUT', 'timeout'],
+  ['PROCTOUT', 'timeout'],
+  ['SOCKERR', 'socket'],
+])
+/** HAProxy has these words if it knows no better ones, such as `Connection refused`. */
+const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
+  ['Layer4 timeout', 'the attempt to connect got no answer'],
+  ['Layer4 connection problem', 'the connection failed'],
+  ['Layer6 timeout', 'the TLS handshake got no answer'],
+  ['Layer6 invalid response', 'the answer is not TLS'],
+  ['Layer7 timeout', 'the answer came too late'],
+  ['Layer7 invalid response', 'the answer is not what the check expects'],
+  ['Layer7 wrong status', 'the answer has a wrong status'],
+])
+/** Values of `check_status` for a check that has passed, or that has no result yet. */
+const NOT_FAILED = /^$|^UNK$|^INI$|OKC?$/
+
+/** Returns why HAProxy's checks fail, or else why the agent's own probe failed. */
+export function checkFailureOf({ server, facts }: ServerCase): CheckFailure | undefined {
+  const { check, probe } = server
+  if (check !== undefined && !NOT_FAILED.test(check.status)) {
+    const code = BY_CHECK_STATUS.get(check.status) ?? 'answer'
+    const pool = facts.pools.find(
+      ({ name, balancer }) => name === server.pool && balancer === server.balancer,
+    )
+    // If the check expects a certain answer, a wrong answer also ends in a timeout.
+    if (code === 'timeout' && pool?.expects !== undefined) return 'answer'
+    // `L4CON` is a refused connection, or another error such as "no route to host".
+    const hasOtherError = check.words !== '' && !/refused/i.test(check.words)
+    return code === 'refused' && hasOtherError ? 'unreachable' : code
+  }
+  if (probe?.problem === undefined) return undefined
+  if (probe.code !== undefined) return 'status'
+  if (probe.failure === 'refused') return 'refused'
+  return probe.failure === 'late' ? 'timeout' : 'answer'
+}
+
+/** Says how the server's check fails. Undefined if it does not fail. */
+export function checkFailureText(about: Case): string | undefined {
+  if (!hasPart(about, 'server')) return undefined
+  const failure = checkFailureOf(about)
+  return failure && FAILURES[failure](about)
+}
+
+/** The advice for a host that does not answer at all. */
+export function checkTheHost(about: Named): Advice {
+  return [say`Check that the host of ${about.name} is on, and its network.`, whyCommand(about)]
+}
+
+function checkSentence(about: ServerCase): string {
+  return say`${nameAndTraffic(about)}: ${checkFailureText(about)}`
+}
+
+function request({ server }: ServerCase): string {
+  return server.probe?.request ?? 'the check'
+}
+
+function answer({ server }: ServerCase): string | number {
+  return server.probe?.code || server.check?.code || 'with an error'
+}
+
+function haproxyWords({ server }: ServerCase): string {
+  const words = server.check?.words
+  return ifKnown`: ${PLAIN_WORDS.get(words ?? '') ?? words}`
+}
+
+/** The service answers the agent of its own host, and refuses that of the balancer. */
+function loopbackHint({ server, service }: ServerCase): string {
+  const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
+  return answersAtHome && server.probe?.failure === 'refused'
+    ? '; it answers only on its own host, so let it listen on 0.0.0.0'
+    : ''
+}
+
+function howOften({ server }: ServerCase): string {
+  const failed = server.check?.failed ?? 0
+  return failed > 1 ? `, ${failed} checks failed` : ''
+}

@@ -1,0 +1,30 @@
+/** The alerts about the configuration in force, with their words. */
+import { type AlertTypes, say } from '../../../../base/tools/index.ts'
+
+/** The configuration in force is not the one that an operator would expect. */
+export type ConfigAlert =
+  /** Another balancer has other values in the settings `paths`. `isSharing`: one of the two has a shared address. */
+  | {
+      readonly code: 'settings-differ'
+      readonly balancer: string
+      readonly paths: readonly string[]
+      readonly isSharing: boolean
+    }
+  /** A rollback to this generation of the configuration is in force. */
+  | { readonly code: 'rolled-back'; readonly generation: number }
+
+export const CONFIG_ALERTS: AlertTypes<ConfigAlert> = {
+  'rolled-back': {
+    topic: 'host',
+    level: 'warning',
+    sentence: ({ generation }) =>
+      say`the balancer went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
+  },
+  // Balancers without a shared address may serve different sites.
+  'settings-differ': {
+    topic: 'server',
+    level: ({ isSharing }) => (isSharing ? 'error' : 'intended'),
+    sentence: ({ balancer, paths, isSharing }) =>
+      say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run there: muster apply`,
+  },
+}

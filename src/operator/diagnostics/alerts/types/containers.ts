@@ -1,0 +1,93 @@
+/** Diagnoses of containers with labels, and of their host names. */
+import { has, ifKnown, is, quoteLine, say, shell, type Title } from '../../../../base/tools/index.ts'
+import type { ContainerReason } from '../../../../balancer/routes/sentences.ts'
+import { type Case, type CaseWith, poolText } from '../cases.ts'
+import { toSentence } from '../to-sentence.ts'
+import { typesOf } from './parts.ts'
+
+type SiteCase = CaseWith<'site'>
+
+/** The words for each reason. With `isWrong`, somebody must repair the container, even if a replica serves. */
+const REASONS: Record<ContainerReason['code'], { title: Title; isWrong?: true }> = {
+  'container-off': { title: is('switched off') },
+  'container-created': { title: is('not started') },
+  'container-stopped': { title: is('stopped') },
+  'container-paused': { title: is('paused') },
+  'container-starting': { title: is('starting') },
+  'container-unchecked': { title: is('starting') },
+  'container-not-taken': { title: is('starting') },
+  'container-host-silent': { title: is('on a silent host') },
+  'container-unpublished': { title: has('no published port') },
+  'container-refused': { title: has('unusable labels') },
+  'container-of-swarm': { title: has('unusable labels') },
+  'container-no-address': { title: has('no address'), isWrong: true },
+  'container-unhealthy': { title: is('unhealthy'), isWrong: true },
+  'container-check-broken': { title: has('a broken health check'), isWrong: true },
+  'container-port-silent': { title: has('a silent port'), isWrong: true },
+  'container-port-outer': { title: has('the wrong port'), isWrong: true },
+}
+
+export const CONTAINER_ALERTS = typesOf<SiteCase>('container')({
+  'container-out': {
+    level: about => {
+      if (about.site.reason?.code === 'container-off') return 'ok'
+      return rowOf(about)?.isWrong || about.site.isBlocked ? 'error' : 'notice'
+    },
+    sentence: about =>
+      say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${about.site.reason && toSentence(about.site.reason)}${closedText(about)}`,
+    impact: ({ site }) => (site.isBlocked ? 'no-site' : undefined),
+    title: about => rowOf(about)?.title ?? has('a problem'),
+    advice: ({ site }) =>
+      site.pool === undefined
+        ? undefined
+        : [
+            say`Read its log, on ${site.container.host}.`,
+            shell`docker logs --tail 50 ${site.container.name}`,
+          ],
+  },
+  'admission-refused': {
+    level: 'error',
+    sentence: ({ site }) => say`${site.reason && toSentence(site.reason)}`,
+    impact: ({ site }) => (site.reason?.code === 'host-not-listed' ? 'no-site' : undefined),
+    title: is('refused by the balancer'),
+  },
+  'container-unknown': {
+    level: 'error',
+    sentence: about =>
+      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not taken its labels. muster doctor there says why`,
+    title: is('refused by the balancer'),
+  },
+  'container-ready': {
+    level: 'ok',
+    sentence: about =>
+      say`${containerText(about)} is ready for ${wantedText(about)}. muster why on a balancer says whether it gets requests`,
+  },
+  'container-notes': {
+    level: 'intended',
+    sentence: about => say`${containerText(about)}: ${about.site.container.notes.join('; ')}`,
+  },
+})
+
+/** True for a container that is on its way into traffic. */
+export function isStartingContainer({ site }: Case): boolean {
+  return ['container-starting', 'container-unchecked', 'container-not-taken'].includes(
+    site?.reason?.code ?? '',
+  )
+}
+
+function rowOf({ site }: SiteCase) {
+  return Object.entries(REASONS).find(([code]) => code === site.reason?.code)?.[1]
+}
+
+function containerText({ site }: SiteCase): string {
+  const kind = site.reason?.code === 'container-of-swarm' ? 'service' : 'container'
+  return say`${kind} ${site.container.name} on ${site.container.host}`
+}
+
+function closedText({ site }: SiteCase): string {
+  return ifKnown`. Also add ${site.unlistedHost && quoteLine(site.unlistedHost)} to balancer.labels.hosts: until then, this balancer treats it like any unknown name`
+}
+
+function wantedText({ site, facts }: SiteCase) {
+  return site.routes.length ? site.routes : poolText(facts, site.pool)
+}

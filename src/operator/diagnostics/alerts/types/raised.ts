@@ -1,0 +1,45 @@
+/** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
+import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/acme/sentences.ts'
+import { CLUSTER_ALERTS, type ClusterAlert } from '../../../../cluster/node/sentences.ts'
+import { CONFIG_ALERTS, type ConfigAlert } from './configuration.ts'
+import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'
+import { BALANCER_ALERTS, type BalancerAlert } from '../../../../balancer/haproxy/sentences.ts'
+import { REGISTRY_ALERTS, type RegistryAlert } from '../../../../balancer/providers/sentences.ts'
+import { ROUTE_ALERTS, type RouteAlert } from '../../../../balancer/routes/sentences.ts'
+import { SCALING_ALERTS, type ScalingAlert } from '../../../../replicas/autoscaler/sentences.ts'
+import type { SerfAlert } from '../../../../gossip/serf/index.ts'
+import { SERF_ALERTS } from '../../../../gossip/serf/sentences.ts'
+import { type ServiceAlert, SUPERVISOR_ALERTS } from '../../../../host/supervisor/sentences.ts'
+import type { AddressProblem, HookFailure } from '../../../../balancer/vip/index.ts'
+import { ADDRESS_ALERTS } from '../../../../balancer/vip/sentences.ts'
+import { SINK_ALERTS, type SinkAlert } from './sinks.ts'
+
+export type ModuleAlert =
+  | SerfAlert
+  | ClusterAlert
+  | ServiceAlert
+  | BalancerAlert
+  | ConfigAlert
+  | CertificateAlert
+  | AddressProblem
+  | HookFailure
+  | RouteAlert
+  | RegistryAlert
+  | DrainAlert
+  | ScalingAlert
+  | SinkAlert
+
+export const RAISED_ALERTS = {
+  ...SERF_ALERTS,
+  ...CLUSTER_ALERTS,
+  ...SUPERVISOR_ALERTS,
+  ...BALANCER_ALERTS,
+  ...CONFIG_ALERTS,
+  ...CERTIFICATE_ALERTS,
+  ...ADDRESS_ALERTS,
+  ...ROUTE_ALERTS,
+  ...REGISTRY_ALERTS,
+  ...DRAIN_ALERTS,
+  ...SCALING_ALERTS,
+  ...SINK_ALERTS,
+}

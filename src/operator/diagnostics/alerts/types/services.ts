@@ -1,0 +1,214 @@
+/** Diagnoses of a service and its process. */
+import {
+  type Advice,
+  age,
+  count,
+  ifKnown,
+  is,
+  quoteLine,
+  say,
+  shell,
+  type Title,
+} from '../../../../base/tools/index.ts'
+import { type CaseWith, isWithinStartTime, type Named } from '../cases.ts'
+import type { EnvironmentDifference } from '../environments.ts'
+import { nameAndTraffic, typesOf } from './parts.ts'
+
+type ServiceCase = CaseWith<'service'>
+
+/** A service that has been ready for this long does not keep crashing. */
+const STABLE_MS = 30_000
+
+const KEEPS_CRASHING: Title = { present: ['keeps crashing', 'keep crashing'], past: 'kept crashing' }
+
+export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
+  running: {
+    level: 'ok',
+    sentence: ({ name, service, facts }) => {
+      const since = say`for ${age(service.stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
+      if (service.pool === undefined) return say`${name} has been running ${since}; it serves no pool`
+      const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+      return say`${name} has been ready ${since} and is announced for pool ${service.pool}${unconfirmed}`
+    },
+  },
+  restarted: { level: 'info', sentence: restartedSentence },
+  replaced: {
+    level: 'info',
+    sentence: ({ service }) => say`${service.name} on ${service.node} ${service.replacement}`,
+  },
+  'too-large': {
+    level: 'error',
+    sentence: tooLargeSentence,
+    title: {
+      present: ['has a mem_limit that is too low', 'have a mem_limit that is too low'],
+      past: 'had a mem_limit that was too low',
+    },
+    cause: tooLargeSentence,
+    advice: ({ service }) => [say`Raise mem_limit in muster.yaml on ${service.node}.`, 'muster apply'],
+  },
+  crashed: {
+    level: 'error',
+    sentence: about => {
+      const { failure, reason, stateAgeMs, restarts } = about.service
+      if (about.service.state === 'ready') return restartedSentence(about)
+      if (failure)
+        return say`${theService(about)} ended: ${failure}; it was started again ${age(stateAgeMs)} ago and is not ready yet (${count(restarts, 'restart')} so far)`
+      const soFar = ifKnown` (${count(restarts || undefined, 'restart')} so far)`
+      return say`${theService(about)} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is started again${soFar}${lastOutput(about)}`
+    },
+    title: about =>
+      failureTitle(about) ??
+      (about.service.restarts >= 2 ? KEEPS_CRASHING : { present: 'crashed', past: 'crashed' }),
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  'crash-loop': {
+    level: 'error',
+    sentence: restartedSentence,
+    title: about =>
+      about.service.stateAgeMs >= STABLE_MS
+        ? is('up again after many crashes')
+        : (failureTitle(about) ?? KEEPS_CRASHING),
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  quarantined: {
+    level: 'error',
+    sentence: about =>
+      say`${theService(about)} was given up after ${count(about.service.restarts, 'restart')}${ifKnown`: ${about.service.reason}`}${lastOutput(about)}`,
+    title: about => failureTitle(about) ?? { present: 'crashed too often', past: 'crashed too often' },
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  ended: {
+    level: 'error',
+    sentence: endedSentence,
+    title: { present: ['has ended', 'have ended'], past: 'ended' },
+    cause: crashCause,
+    advice: readTheLog,
+  },
+  done: { level: 'ok', sentence: endedSentence },
+  'not-ready': {
+    level: 'error',
+    isSymptom: true,
+    sentence: about => {
+      const { probe, listens, port, stateAgeMs } = about.service
+      const isLoopback = probe?.failure === 'refused' && listens?.includes(port ?? 0)
+      const loopback = isLoopback
+        ? say`; it listens on port ${port} only for this host, so let it listen on 0.0.0.0`
+        : ''
+      // Without a problem, the answer has come after the service's reason, and does not explain it.
+      const body = probe?.problem ? ifKnown`, body ${quoteLine(probe.body)}` : ''
+      return say`${theService(about)} has run for ${age(stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}${loopback}${body}${lastOutput(about)}`
+    },
+    title: about => is(isWithinStartTime(about) ? 'starting' : 'not ready'),
+    cause: about =>
+      say`${about.name} has run for ${age(about.service.stateAgeMs)} and is not ready${ifKnown`: ${whyNotReady(about)}`}`,
+    advice: readTheLog,
+  },
+  'wrong-port': {
+    level: 'error',
+    sentence: about => {
+      const { port, pid, listens } = about.service
+      return say`${theService(about)} is configured for port ${port}, and its process (pid ${pid}) listens on port ${listens}`
+    },
+    title: {
+      present: ['listens on the wrong port', 'listen on the wrong port'],
+      past: 'listened on the wrong port',
+    },
+    cause: ({ name, service }) =>
+      say`${name} listens on port ${service.listens}, but is configured for port ${service.port}`,
+    advice: ({ service }) => [
+      say`Correct the port in the application, or in muster.yaml on ${service.node}.`,
+    ],
+  },
+  frozen: {
+    level: 'error',
+    sentence: about =>
+      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) is stopped by a signal or a debugger; to continue it: kill -CONT ${about.service.pid}`,
+    title: is('frozen'),
+    cause: ({ name }) => say`A signal or a debugger has stopped the process of ${name}`,
+    advice: ({ service }) => [
+      say`Continue the process, on ${service.node}.`,
+      shell`kill -CONT ${service.pid}`,
+    ],
+  },
+  stopping: {
+    level: 'intended',
+    sentence: about =>
+      say`${theService(about)} is being drained and stopped${ifKnown` (${about.service.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
+  },
+  stopped: {
+    level: 'error',
+    sentence: about =>
+      say`${theService(about)} has been stopped for ${age(about.service.stateAgeMs)}${ifKnown`: ${about.service.reason}`}`,
+    title: is('stopped'),
+  },
+})
+
+export const ENVIRONMENT_ALERTS = typesOf<Named & EnvironmentDifference>('service')({
+  'env-differs': {
+    // Some variables are meant to differ, and Muster cannot know which.
+    level: 'notice',
+    sentence: ({ name, variables, groups }) =>
+      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}. If they should be equal, correct env or env_file, then run: muster restart ${name} --everywhere`,
+  },
+})
+
+/** Returns for example `web-2 is not in pool web: its service app`. */
+function theService(about: ServiceCase): string {
+  return say`${nameAndTraffic(about)}: ${serviceName(about)}`
+}
+
+function serviceName({ name, service }: ServiceCase): string {
+  return service.name === name ? 'the service' : say`its service ${service.name}`
+}
+
+function lastOutput({ service }: ServiceCase): string {
+  return ifKnown`; its last output: ${quoteLine(service.lastLine)}`
+}
+
+/** Does not name the settings as the cause, because a job also ends if its status is not known. */
+function endedSentence(about: ServiceCase): string {
+  const { name, pool, reason, stateAgeMs } = about.service
+  const subject = pool === undefined ? say`${name}` : theService(about)
+  const host = about.member?.name === about.facts.node ? undefined : about.member?.name
+  return say`${subject} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself. To start it: muster restart ${name}${ifKnown` --on ${host}`}`
+}
+
+function restartedSentence(about: ServiceCase): string {
+  const { service, server } = about
+  const pause = server?.why === 'ejected-flapping' ? ifKnown` (${server.reason})` : ''
+  return say`${theService(about)} ended and was started again ${age(service.stateAgeMs)} ago${ifKnown`: ${service.failure}`}, ${count(service.restarts, 'restart')} so far${pause}`
+}
+
+function tooLargeSentence({ service }: ServiceCase): string {
+  return say`${service.name} on ${service.node} ${service.tooLarge}`
+}
+
+function whyNotReady({ service }: ServiceCase): string | undefined {
+  const { request, problem, failure, code = 0 } = service.probe ?? {}
+  if (problem === undefined) return service.reason
+  // If the request is to blame, the service's own reason names the setting.
+  if (code >= 400 && code < 500 && service.reason !== undefined) return service.reason
+  return failure === 'refused' ? problem : `${request} ${problem}`
+}
+
+/** Returns the summary for an end that was no ordinary crash. */
+function failureTitle({ service }: ServiceCase): Title | undefined {
+  if (service.failureCode === 'out-of-memory')
+    return { present: 'ran out of memory', past: 'ran out of memory' }
+  if (service.failureCode !== 'ready-timeout') return undefined
+  return { present: ['does not get ready', 'do not get ready'], past: 'did not get ready' }
+}
+
+function crashCause({ name, service }: ServiceCase): string {
+  return (
+    ifKnown`The last error of ${name}: ${quoteLine(service.errorLine)}` ||
+    say`The process of ${name} ended${ifKnown`: ${service.failure || service.reason}`}`
+  )
+}
+
+function readTheLog({ service }: ServiceCase): Advice {
+  return ['Read the log.', shell`muster logs ${service.name} --everywhere`]
+}

@@ -1,0 +1,90 @@
+import { expect, test } from 'vitest'
+import type { JournalRecord } from '../../../base/journal/index.ts'
+import { Changes } from './changes.ts'
+import { ContainerChanges } from './container-changes.ts'
+
+/** @param entries each with its second. @returns the rows, the oldest first */
+function rowsOf(...entries: [second: number, entry: object][]): string[] {
+  const changes = new Changes()
+  for (const [index, [second, entry]] of entries.entries())
+    changes.add({ index, at: second * 1_000, ...entry } as JournalRecord)
+  const rows = changes.list(3_000_000).map(({ what, why }) => (why === '' ? what : `${what}: ${why}`))
+  return rows.reverse()
+}
+
+const apply = (receipt: string, ...settings: string[]) => ({
+  kind: 'command',
+  actor: 'ann',
+  command: 'apply',
+  outcome: `applied, receipt ${receipt}`,
+  settings,
+})
+const status = (status: string, title: string) => ({
+  kind: 'status',
+  status,
+  title,
+  impact: 'x',
+  detail: '',
+})
+
+test('an apply names its settings, and applies without any are one row', () => {
+  expect(
+    rowsOf(
+      [1, apply('a', 'balancer.maxconn')],
+      [2, apply('b')],
+      [3, apply('c')],
+      [4, apply('d', 'a.b', 'a.c', 'a.d', 'a.e', 'a.f')],
+    ),
+  ).toEqual([
+    'balancer.maxconn changed',
+    'apply, 2 times: no setting has changed',
+    '5 settings changed: a.b, a.c, a.d, a.e and more',
+  ])
+})
+
+test('a trouble whose words keep changing is one short row, and its end does not repeat it', () => {
+  const long =
+    'Pools feeds.test, maps.test and slow.test have no server, and host-a and 4 more have an unknown pool.'
+  expect(
+    rowsOf(
+      [0, status('degraded', 'feeds.test has no server.')],
+      [5, status('degraded', long)],
+      [600, status('outage', 'web-1 answers with errors.')],
+      [620, status('degraded', long)],
+      [720, status('ok', long)],
+    ),
+  ).toEqual([
+    'Pools feeds.test, maps.test and slow.test have no server…',
+    'web-1 answers with errors: users were affected',
+    'The trouble is over: after 12 m',
+  ])
+})
+
+test('a container that starts or stops is a change, but not one that a new host already had', () => {
+  const containers = new ContainerChanges()
+  const rowsAt = (second: number, ...names: string[]) => {
+    const sites = names.map(name => ({
+      container: { name, host: 'a', notes: [] },
+      routes: [],
+      address: name,
+    }))
+    return containers.since(sites, ['a'], second * 1_000).map(({ what }) => what)
+  }
+  expect([rowsAt(0), rowsAt(1, 'blue'), rowsAt(60, 'green')]).toEqual([
+    [],
+    [],
+    ['Container blue stopped on a', 'Container green started on a'],
+  ])
+})
+
+test('a container that the balancer refuses is not said to have stopped', () => {
+  const containers = new ContainerChanges()
+  const site = { container: { name: 'blue', host: 'a', notes: [] }, routes: [] }
+  containers.since([{ ...site, address: '10.0.0.2:80' }], ['a'], 0)
+  expect(
+    containers.since([{ ...site, reason: { code: 'container-not-taken' } }], ['a'], 60_000),
+  ).toEqual([])
+  expect(
+    containers.since([{ ...site, reason: { code: 'container-stopped' } }], ['a'], 61_000),
+  ).toHaveLength(1)
+})

@@ -1,0 +1,156 @@
+/** Picks the journal's records that a person wants to see on the dashboard. */
+import { columnsOf, type HistoryRecord, type ReportChange } from '../../../cluster/api/index.ts'
+import { formatAge } from '../../../base/tools/index.ts'
+import type { JournalRecord } from '../../../base/journal/index.ts'
+import type { EndedTraffic } from '../traffic/silence.ts'
+import { NOTIFY } from './notifier.ts'
+
+export const CHANGE_KINDS = ['status', 'command', 'agent', 'member', 'scale', 'address'] as const
+const CHANGES_MIN = 5
+const CHANGES_MAX = 50
+const HOUR_MS = 3_600_000
+/** Joins with at most this pause between them are one change. */
+const JOIN_PAUSE_MS = 60_000
+
+/** While a trouble spreads, its words change. Within this time, the new ones replace the old ones. */
+const SPREAD_MS = 60_000
+const TROUBLE_LENGTH_MAX = 70
+const TROUBLES_MAX = 50
+const NAMED_MAX = 4
+
+type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
+type RecordOf<Kind> = Extract<JournalRecord, { kind: Kind }>
+
+/** The last changes of the site. A change that repeats is listed once, with its number. */
+export class Changes {
+  /** The newest is first. */
+  #list: (Change & { readonly times: number })[] = []
+  /** The time without a quiet moment that goes on now, and the rows that it has had. */
+  #trouble: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
+
+  add(record: JournalRecord): void {
+    const change = this.#changeOf(record)
+    if (change !== undefined) this.addChange({ ...change, atMs: record.at })
+  }
+
+  addChange(change: Change): void {
+    // The end of a deploy replaces its start. Other outcomes are different changes.
+    const earlier = this.#list.find(
+      ({ what, why, atMs, isBegun }) =>
+        what === change.what && (why === change.why || isBegun) && change.atMs - atMs < HOUR_MS,
+    )
+    const others = this.#list.filter(listed => listed !== earlier)
+    const isEnd = earlier?.isBegun && !change.isBegun
+    const times = (earlier?.times ?? 0) + (isEnd ? 0 : 1)
+    this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
+  }
+
+  /** Adds traffic that has ended at once, but did not look like visitors. The journal does not have it. */
+  addEndedTraffic({ atMs, rate, addresses }: EndedTraffic): void {
+    const from = addresses === 0 ? '' : `, from ${addresses} address${addresses === 1 ? '' : 'es'}`
+    const change = { what: 'The traffic has ended', why: `${rate} requests a second${from}`, who: '' }
+    this.#list = [{ ...change, isTrouble: false, atMs, times: 1 }, ...this.#list].slice(0, CHANGES_MAX)
+  }
+
+  list(nowMs: number): ReportChange[] {
+    const known = this.#list.filter(({ atMs }) => atMs <= nowMs)
+    const counted = known.map(({ times, ...change }) =>
+      times === 1 ? change : { ...change, what: `${change.what}, ${times} times`, isJoin: false },
+    )
+    return mergeJoins(counted).filter(
+      ({ atMs }, index) => index < CHANGES_MIN || nowMs - atMs < HOUR_MS,
+    )
+  }
+
+  #changeOf(record: JournalRecord): Omit<Change, 'atMs'> | undefined {
+    const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
+    if (record.kind === 'command' && record.actor === NOTIFY)
+      return record.outcome === 'done'
+        ? undefined
+        : { what: 'notify could not send its message', why: how, who: '', isTrouble: true }
+    if (record.kind === 'command' && record.settings !== undefined)
+      return { ...settingsText(record), who, isTrouble: false }
+    if (record.kind === 'command') {
+      const outcome = how === 'done' || how === '-' ? '' : how
+      return {
+        what,
+        why: [why, outcome].filter(Boolean).join('; '),
+        who,
+        isTrouble: false,
+        isBegun: record.outcome === 'begun',
+      }
+    }
+    if (record.kind === 'scale' && record.after !== undefined)
+      return { what, why, who: '', isTrouble: false }
+    // Two active balancers, or none, also have a record of the status.
+    if (record.kind === 'address' && record.why.code === 'vip-moved')
+      return { what, why, who: '', isTrouble: false }
+    if (record.kind === 'agent' && record.event === 'started')
+      return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
+    if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {
+      const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
+      return { what: words, why, who: '', isTrouble: false, isJoin: record.event === 'join' }
+    }
+    if (record.kind !== 'status') return undefined
+    if (record.status === 'unknown')
+      return { what: record.title.replace(/\.$/, ''), why: '', who: '', isTrouble: false }
+    return this.#changeOfStatus(record)
+  }
+
+  /** Each trouble is listed once until all is well, however often the summary returns to it. */
+  #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
+    const before = this.#trouble
+    if (status === 'ok') {
+      this.#trouble = undefined
+      const why = `after ${formatAge(at - (before?.sinceMs ?? at))}`
+      return before && { what: 'The trouble is over', why, who: '', isTrouble: false }
+    }
+    const trouble = (this.#trouble ??= { sinceMs: at, listed: new Set() })
+    const [what, why] = [shortTrouble(words), status === 'outage' ? 'users were affected' : '']
+    const isListed = trouble.listed.has(`${what} outage`) || trouble.listed.has(`${what} ${status}`)
+    if (isListed) return undefined
+    if (trouble.listed.size >= TROUBLES_MAX) trouble.listed.clear()
+    trouble.listed.add(`${what} ${status}`)
+    const { last } = trouble
+    if (last !== undefined && at - last.atMs < SPREAD_MS && (last.why === '' || why !== ''))
+      this.#list = this.#list.filter(
+        row => row.atMs !== last.atMs || row.what !== last.what || row.times > 1,
+      )
+    trouble.last = { what, why, who: '', isTrouble: true, atMs: at }
+    return trouble.last
+  }
+}
+
+/** The receipt's id is left out. It would make a row of its own for each apply. */
+function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
+  if (settings.length === 0)
+    return { what: command, why: command === 'apply' ? 'no setting has changed' : '' }
+  if (settings.length === 1) return { what: `${settings[0]} changed`, why: '' }
+  return { what: `${settings.length} settings changed`, why: namesText(settings) }
+}
+
+function namesText(names: readonly string[]): string {
+  return `${names.slice(0, NAMED_MAX).join(', ')}${names.length > NAMED_MAX ? ' and more' : ''}`
+}
+
+/** Cuts a long summary after a part of the sentence, or else after a word. `muster history` has all of it. */
+function shortTrouble(trouble: string): string {
+  const words = trouble.replace(/\.$/, '')
+  if (words.length <= TROUBLE_LENGTH_MAX) return words
+  const ends = [', and ', ' '].map(mark => words.lastIndexOf(mark, TROUBLE_LENGTH_MAX))
+  return `${words.slice(0, ends.find(end => end > 0) ?? TROUBLE_LENGTH_MAX)}…`
+}
+
+/** Makes `4 hosts joined` from a run of joins. @param changes the newest first */
+function mergeJoins(changes: readonly Change[]): ReportChange[] {
+  const runs: { readonly newest: ReportChange; count: number }[] = []
+  for (const [index, { isJoin, isBegun: _, ...change }] of changes.entries()) {
+    const run = runs.at(-1)
+    const later = changes[index - 1]
+    if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++
+    else runs.push({ newest: change, count: 1 })
+  }
+  return runs.map(({ newest, count }) =>
+    count === 1 ? newest : { ...newest, what: `${count} hosts joined`, why: '' },
+  )
+}

@@ -1,0 +1,46 @@
+import type { ReportChange } from '../../../cluster/api/index.ts'
+import { groupBy } from '../../../base/tools/index.ts'
+import type { ContainerSite } from '../../../balancer/routes/index.ts'
+
+/** The containers that a host tells in its first moments may have run for long. */
+const FIRST_LIST_MS = 15_000
+const NAMED_MAX = 4
+
+/** Finds the containers with labels that have started or stopped. The journal does not have that. */
+export class ContainerChanges {
+  /** The alive hosts, each with the names of its running containers. */
+  #hosts = new Map<string, { readonly sinceMs: number; readonly running: readonly string[] }>()
+
+  /** @param alive the names of the alive members. @returns the changes since the last call */
+  since(sites: readonly ContainerSite[], alive: readonly string[], atMs: number): ReportChange[] {
+    const byHost = groupBy(sites, ({ container }) => container.host)
+    const before = this.#hosts
+    this.#hosts = new Map()
+    return alive.flatMap(host => {
+      const { sinceMs = atMs, running: earlier = [] } = before.get(host) ?? {}
+      // A container that the balancer refuses has no address here, although it still runs.
+      const running = byHost
+        .get(host)
+        ?.filter(
+          ({ address, reason, container }) =>
+            address !== undefined ||
+            (earlier.includes(container.name) && reason?.code !== 'container-stopped'),
+        )
+      const names = [...new Set(running?.map(({ container }) => container.name))]
+      this.#hosts.set(host, { sinceMs, running: names })
+      if (atMs - sinceMs < FIRST_LIST_MS) return []
+      const stopped = earlier.filter(name => !names.includes(name))
+      const started = names.filter(name => !earlier.includes(name))
+      return [
+        ...rowsOf(stopped, `stopped on ${host}`, atMs),
+        ...rowsOf(started, `started on ${host}`, atMs),
+      ]
+    })
+  }
+}
+
+function rowsOf(names: readonly string[], event: string, atMs: number): ReportChange[] {
+  const whats =
+    names.length > NAMED_MAX ? [`${names.length} containers`] : names.map(name => `Container ${name}`)
+  return whats.map(what => ({ atMs, what: `${what} ${event}`, why: '', who: '', isTrouble: false }))
+}

@@ -1,0 +1,23 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../../lab/simulator/index.ts'
+import { Gaps } from './gaps.ts'
+
+test.for([
+  ['the first agent of a host reports no gap', 0],
+  ['a later agent reports the gap since the last beat of the previous one', 5_000],
+] as const)('%s, although a pass runs during its start', async ([, previousBeatMs]) => {
+  const clock = new VirtualClock()
+  clock.advance(60_000)
+  let beatAtMs: number = previousBeatMs
+  const gaps = new Gaps({
+    clock,
+    journal: { lastIndex: 0, read: () => Promise.resolve({ records: [], more: false, damaged: 0 }) },
+    heartbeat: { read: async () => beatAtMs, beat: async atMs => void (beatAtMs = atMs) },
+    onGap() {},
+  })
+  const starting = gaps.start()
+  gaps.beat()
+  clock.advance(3)
+  await starting
+  expect(gaps.recent?.sinceMs ?? 0).toBe(previousBeatMs)
+})

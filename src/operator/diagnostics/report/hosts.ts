@@ -1,0 +1,102 @@
+import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.ts'
+import { groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
+import { isBalancer, mayHaveServers, sharesIn } from '../../../cluster/tags/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
+import { sortedByName } from '../alerts/groups.ts'
+
+interface Known {
+  /** Undefined: the member has never told it. */
+  readonly version?: string | undefined
+  readonly askedAtMs: number
+  readonly state: 'asked' | 'answered' | 'silent'
+}
+
+/** An upgrade by `muster handover` changes nothing in the ring, so only a new question shows it. */
+const AGE_MS = { min: 10_000, perMember: 200 }
+const WAIT_MS = 1_500
+const QUESTIONS_AT_ONCE = 8
+const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
+
+/** Lists the members. No tag has their version, so their agents are asked for it while somebody looks. */
+export class Hosts {
+  readonly #deps: AskDeps
+  readonly #known = new Map<string, Known>()
+  readonly #questions = new JobQueue(QUESTIONS_AT_ONCE)
+
+  constructor(deps: AskDeps) {
+    this.#deps = deps
+  }
+
+  async list(pools: readonly ReportPool[]): Promise<HostList> {
+    await this.#askForVersions()
+    const serversOf = groupBy(
+      pools.flatMap(({ servers }) => servers),
+      ({ member }) => member,
+    )
+    const rankOf = ({ tags }: SerfMember) => (isBalancer(tags) ? 0 : 1)
+    const members = sortedByName(this.#deps.serf.members()).toSorted((a, b) => rankOf(a) - rankOf(b))
+    const hosts = members.map((member): HostRow => {
+      const { name, ip, status, tags } = member
+      const servers = serversOf.get(name) ?? []
+      const ready = servers.filter(({ state }) => state === 'ready').length
+      const isServer = servers.length > 0 || mayHaveServers(tags) || sharesIn(tags).size > 0
+      const role = isBalancer(tags) ? 'balancer' : isServer ? 'server' : 'member'
+      return {
+        name,
+        address: ip,
+        status,
+        role,
+        servers: servers.length,
+        ready,
+        ...this.#versionOf(member),
+      }
+    })
+    return { hosts }
+  }
+
+  #versionOf({ name, status }: SerfMember): Pick<HostRow, 'version' | 'note'> {
+    const { serf, peers } = this.#deps
+    if (name === serf.local().name) return { version: VERSION, note: '' }
+    if (!peers.canAsk('GET /v1/version')) return { note: 'cannot be asked without a ring key' }
+    const { version, state } = this.#known.get(name) ?? {}
+    if (status !== 'alive') return { version, note: '' }
+    if (version !== undefined)
+      return { version, note: state === 'silent' ? 'its agent does not answer' : '' }
+    return {
+      note: state === 'silent' ? 'plain Serf, or its agent does not answer' : 'has not answered yet',
+    }
+  }
+
+  /** Waits only a moment. Later answers are in the next list. */
+  async #askForVersions(): Promise<void> {
+    const { serf, clock, peers } = this.#deps
+    if (!peers.canAsk('GET /v1/version')) return
+    const members = serf.members()
+    const names = new Set(members.map(({ name }) => name))
+    for (const name of this.#known.keys()) if (!names.has(name)) this.#known.delete(name)
+    const ageMsMax = Math.max(AGE_MS.min, members.length * AGE_MS.perMember)
+    const due = members.filter(({ name, status }) => {
+      const known = this.#known.get(name)
+      const isOld = !known || (known.state !== 'asked' && clock.nowMs() - known.askedAtMs >= ageMsMax)
+      return isOld && status === 'alive' && name !== serf.local().name
+    })
+    const ask = async ({ name }: SerfMember) => {
+      const before = this.#known.get(name)?.version
+      this.#known.set(name, { version: before, askedAtMs: clock.nowMs(), state: 'asked' })
+      const answer = await this.#questions
+        .run(() => peers.ask(name, 'GET /v1/version', {}, { timeoutMs: ANSWER_MS_MAX }))
+        .catch(() => undefined)
+      const version = answer?.version
+      const isValid = version !== undefined && VERSION_PATTERN.test(version)
+      const state = isValid ? 'answered' : 'silent'
+      this.#known.set(name, { version: isValid ? version : before, askedAtMs: clock.nowMs(), state })
+    }
+    const done = new AbortController()
+    await Promise.race([
+      Promise.all(due.map(ask)),
+      sleep(clock, WAIT_MS, done.signal).catch(() => undefined),
+    ])
+    done.abort()
+  }
+}

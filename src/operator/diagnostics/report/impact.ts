@@ -1,0 +1,421 @@
+/**
+ * Finds the impact on the users of one balancer. What has happened to requests decides.
+ * Alerts only explain it, unless they prove that requests cannot arrive.
+ */
+import type { Status } from '../../../cluster/api/index.ts'
+import { formatCount, say } from '../../../base/tools/index.ts'
+import { assumedAlert } from '../alerts/alerts.ts'
+import { RECENT_MS, titleOf } from '../alerts/cases.ts'
+import { byImpact, type Impact, IMPACTS } from '../alerts/impacts.ts'
+import type { Facts } from '../alerts/facts.ts'
+import { type Alert, impactOf, makeAlert } from '../alerts/alert.ts'
+import { type BackupServer, rateOf, type Sample } from '../../../balancer/metrics/index.ts'
+import type { PoolCase } from '../alerts/types/pools.ts'
+import { requestCauseText } from '../alerts/types/requests.ts'
+import { type Evidence, type PoolOutcome, TrafficWatch } from '../traffic/traffic-watch.ts'
+import { type AlertGroup, Firing } from './firing.ts'
+import { explain, type Incident, Incidents, type Tally, tallyOf } from './incidents.ts'
+
+/** The impact on the users of one balancer. The numbers belong to `title`. With the impact `none`, that is over. */
+export interface BalancerImpact extends Tally {
+  readonly impact: Impact
+  /** For example `web-2 crashed`. Empty if there was no trouble in the last ten minutes. */
+  readonly title: string
+  readonly detail: string
+  /** The pool whose requests are counted. Empty if `title` names it, or if there is no other. */
+  readonly site: string
+  /** The name of the backup server that gets requests, has got them, or would get them. */
+  readonly backup: string
+  /** A balancer of whose requests nothing is known, or was known while users were hurt. */
+  readonly unseen: string
+  readonly evidence: Evidence
+  /** True if no request has been answered since the last one that failed. */
+  readonly hasFailedLast: boolean
+  /** Wall clock times: the start of the trouble, and its last sign. */
+  readonly sinceMs?: number | undefined
+  readonly untilMs?: number | undefined
+}
+
+export const NO_IMPACT: BalancerImpact = {
+  impact: 'none',
+  title: '',
+  detail: '',
+  site: '',
+  backup: '',
+  unseen: '',
+  evidence: 'nothing',
+  hasFailedLast: false,
+  ...tallyOf([]),
+}
+
+/** The state of a balancer at one time. */
+export interface Observed {
+  /** Wall clock time. */
+  readonly atMs: number
+  readonly facts: Facts
+  readonly alerts: readonly Alert[]
+  /** Pools that are empty on purpose. A request that waits for their first replica is not hurt. */
+  readonly sleepingPools: readonly string[]
+  /** Pools in which requests wait now, because no server is up. */
+  readonly waitingPools: readonly string[]
+  /** Other balancers that should tell their view, and do not. */
+  readonly unheard: readonly string[]
+  /** Requests that have failed since the last reading. */
+  readonly newFailures: number
+}
+
+/** A group of alerts that the summary can name, with its impact. */
+interface Candidate {
+  readonly impact: Impact
+  readonly cause: AlertGroup
+  /** Defined if requests show the impact. */
+  readonly incident?: Incident
+  readonly outcome?: PoolOutcome | undefined
+}
+
+const UNCOUNTED = 'The figures do not count the visits that browsers refuse.'
+/** After this many readings without an answer, nothing is known of the requests. */
+const MISSED_READINGS_MAX = 3
+/** A balancer is only the backup of a shared address if it has got no request at another address for this long. */
+const OWN_REQUESTS_MS = 60_000
+
+/** Follows the troubles of one balancer from their start to ten minutes after their end. */
+export class ImpactTracker {
+  readonly traffic = new TrafficWatch()
+  readonly firing = new Firing()
+  readonly #incidents = new Incidents()
+  /** Defined from the end of HAProxy until it answers again. `isJudged`: `judge` has seen it. */
+  #down: { readonly sinceMs: number; untilMs?: number; isJudged?: boolean } | undefined
+  #missedReadings = 0
+  #readingAtMs: number | undefined
+  /** True while other balancers hold all shared addresses. */
+  #holdsNothing = false
+  #ownRequestAtMs = Number.NEGATIVE_INFINITY
+  #backups: readonly BackupServer[] = []
+  #emptyPools: readonly string[] = []
+  #sleepingPools: readonly string[] = []
+  /** Pools that sleep, or have just woken. A wait is counted up to a second after its end. */
+  #excusedPools = new Set<string>()
+  /** By pool: the seconds that requests have waited for its first replica. They count if its start then goes wrong. */
+  readonly #excusedSeconds = new Map<string, number>()
+  /** The last trouble with a known cause that users have not noticed. */
+  #unnoticed: { readonly result: BalancerImpact; readonly untilMs: number } | undefined
+  #named: AlertGroup | undefined
+
+  /** True from the end of HAProxy until it answers again. */
+  get isDown(): boolean {
+    return this.#down !== undefined && this.#down.untilMs === undefined
+  }
+
+  /** False if a question to HAProxy would only wait for its timeout. */
+  get isReadable(): boolean {
+    return !this.isDown && this.#missedReadings === 0
+  }
+
+  /** The alert that the last result of `judge` is about, if it still holds. */
+  get named(): AlertGroup | undefined {
+    return this.#named
+  }
+
+  haproxyEnded(atMs: number): void {
+    if (!this.isDown) this.#down = { sinceMs: atMs }
+  }
+
+  /**
+   * Call this each second.
+   * @param reading `halted`: HAProxy has not answered, and its process is gone or frozen. `silent`: its process runs
+   * @param otherRate requests a second on other balancers
+   * @returns true if this second can change the summary
+   */
+  addSecond(atMs: number, reading: Sample | 'halted' | 'silent', otherRate: number): boolean {
+    const isRead = typeof reading !== 'string'
+    const wasMissing = this.#missedReadings >= MISSED_READINGS_MAX
+    this.#missedReadings = isRead ? 0 : this.#missedReadings + 1
+    const hasChanged = this.traffic.add(atMs, isRead ? reading : undefined, otherRate)
+    if (reading === 'halted' && this.#missedReadings >= MISSED_READINGS_MAX - 1)
+      this.haproxyEnded(this.#readingAtMs ?? atMs)
+    if (!isRead) return true
+    this.#readingAtMs = atMs
+    if (this.#down !== undefined) this.#down.untilMs ??= atMs
+    if (this.#holdsNothing && rateOf(reading) > 0) this.#ownRequestAtMs = atMs
+    return this.#count(atMs, reading) || hasChanged || wasMissing || this.#down !== undefined
+  }
+
+  /** Call this after each sample. @returns true if that can change the report */
+  addBackups(atMs: number, backups: readonly BackupServer[]): boolean {
+    const before = this.#backups
+    this.#backups = backups
+    this.traffic.addBackups(atMs, backups)
+    const used = backups.filter(({ requests }) => requests > 0)
+    for (const { pool, name, requests } of used) {
+      const incident = this.#incidents.ofPool(pool, atMs)
+      incident.backupCount += requests
+      incident.backup = name
+    }
+    const states = (all: readonly BackupServer[]) => all.map(({ isUp }) => isUp).join()
+    return used.length > 0 || states(before) !== states(backups)
+  }
+
+  judge(observed: Observed): BalancerImpact {
+    const { atMs, facts, unheard } = observed
+    this.#notePools(observed)
+    const wasActive = !this.#holdsNothing
+    this.#holdsNothing =
+      facts.addresses.length > 0 && facts.addresses.every(({ active }) => !active.includes(facts.node))
+    if (wasActive) this.#ownRequestAtMs = Number.NEGATIVE_INFINITY
+    this.firing.update(atMs, this.#withHaproxy(observed), facts.cluster.balancers)
+    this.#incidents.expire(atMs, key => this.firing.holds(key))
+    const candidates = [...this.#ofRequests(observed), ...this.#ofAlerts(observed)]
+    for (const incident of this.#incidents.all()) incident.unseen ??= unheard[0]
+    const [worst] = candidates.toSorted(byImpact)
+    const state = { evidence: this.traffic.evidence(atMs), unseen: unheard[0] ?? '' }
+    this.#named = worst?.cause
+    if (worst === undefined) return this.#afterErrors(observed, state)
+    const result = this.#during(worst, observed, state)
+    const isUnnoticed = !result.didUsersNotice && !worst.cause.isSymptom
+    if (isUnnoticed) this.#unnoticed = { result: { ...result, title: worst.cause.past }, untilMs: atMs }
+    return result
+  }
+
+  /** @returns true if a request has failed or waited */
+  #count(atMs: number, { pools }: Sample): boolean {
+    const waited = [...pools.keys()].filter(pool => pools.get(pool)?.hasWaited)
+    const excused = this.#excusedPools
+    this.#excusedPools = new Set([...this.#sleepingPools, ...waited.filter(pool => excused.has(pool))])
+    const hurt = [...pools].filter(
+      ([pool, { failed, hasWaited }]) => failed > 0 || (hasWaited && !excused.has(pool)),
+    )
+    for (const [pool, { failed, hasWaited }] of hurt) {
+      const incident = this.#incidents.ofPool(pool, atMs)
+      if (hasWaited && !excused.has(pool))
+        incident.waitedSeconds += 1 + (this.#excusedSeconds.get(pool) ?? 0)
+      incident.failed += failed
+      if (failed > 0) incident.failedMs = { first: incident.failedMs?.first ?? atMs, last: atMs }
+    }
+    for (const pool of new Set([...waited, ...this.#excusedSeconds.keys()]))
+      if (waited.includes(pool) && excused.has(pool))
+        this.#excusedSeconds.set(pool, 1 + (this.#excusedSeconds.get(pool) ?? 0))
+      else this.#excusedSeconds.delete(pool)
+    // The log can have a request a second after the counters.
+    for (const [pool, { failures }] of pools)
+      for (const { status, count } of failures) {
+        const statuses = this.#incidents.latestOf(pool)?.statuses
+        // An answer can fail after its status 200.
+        if (status !== undefined && status >= 500)
+          statuses?.set(status, (statuses.get(status) ?? 0) + count)
+      }
+    return hurt.length > 0
+  }
+
+  #notePools({ facts, sleepingPools }: Observed): void {
+    const empty = facts.pools.filter(({ name, ready }) => ready === 0 && !sleepingPools.includes(name))
+    const names = empty.map(({ name }) => name)
+    for (const pool of this.#emptyPools) if (!names.includes(pool)) this.traffic.forgetFailure(pool)
+    this.#emptyPools = names
+    this.#sleepingPools = sleepingPools
+    this.#excusedPools = new Set(
+      [...this.#excusedPools, ...sleepingPools].filter(pool => !names.includes(pool)),
+    )
+  }
+
+  /** The readings know better than the facts whether HAProxy works. */
+  #withHaproxy({ facts, alerts }: Observed): readonly Alert[] {
+    const isGone = this.isDown || (this.#down !== undefined && !this.#down.isJudged)
+    if (!isGone && this.#missedReadings < MISSED_READINGS_MAX) return alerts
+    return [
+      makeAlert(isGone ? 'haproxy-halted' : 'haproxy-busy', { facts, name: facts.node }),
+      ...alerts,
+    ]
+  }
+
+  /** Lists the pools whose requests are hurt, the most requests first. */
+  #ofRequests({ atMs, facts, waitingPools }: Observed): Candidate[] {
+    const outcomes = new Map(this.traffic.outcomes().map(outcome => [outcome.pool, outcome]))
+    const waiting = waitingPools.filter(pool => !this.#excusedPools.has(pool))
+    for (const pool of waiting) this.#incidents.ofPool(pool, atMs)
+    const hurt = [...new Set([...waiting, ...outcomes.keys()])].flatMap(pool => {
+      const outcome = outcomes.get(pool)
+      const isEmpty = this.#emptyPools.includes(pool)
+      const impact = waiting.includes(pool) ? 'waiting' : outcome && impactOfRequests(outcome, isEmpty)
+      const incident = this.#incidents.latestOf(pool)
+      return incident === undefined ? [] : [{ pool, impact, outcome, incident }]
+    })
+    const causes = this.firing.ofPools(
+      new Map(hurt.map(({ pool, incident }) => [pool, incident.sinceMs])),
+    )
+    const candidates = hurt.flatMap(({ pool, impact, outcome, incident }) => {
+      explain(incident, causes.get(pool) ?? [], atMs)
+      // A server can be back before any alert has named it.
+      const cause = (incident.cause ??= this.firing.assume(
+        assumedAlert(facts, pool, incident.failed),
+        atMs,
+      ))
+      return impact === undefined ? [] : [{ impact, cause, incident, outcome }]
+    })
+    return candidates.toSorted((a, b) => (b.outcome?.failed ?? 0) - (a.outcome?.failed ?? 0))
+  }
+
+  /** Lists the alerts. Those that prove an impact on users begin an incident, or continue it. */
+  #ofAlerts({ atMs }: Observed): Candidate[] {
+    // Failed requests are an impact, and `#ofRequests` has them.
+    const all = this.firing.groupsOf(this.firing.own.filter(({ code }) => code !== 'requests-fail'))
+    // With a wrong clock, nobody knows whether a certificate had expired.
+    if (all.some(({ code }) => code === 'clock-differs'))
+      this.#incidents.forget(({ cause }) => cause?.code === 'certificate-expired')
+    const candidates = all.map(cause => ({ impact: this.#impactOf(cause, atMs), cause }))
+    for (const { impact, cause } of candidates.filter(({ impact }) => !IMPACTS[impact].isUnnoticed)) {
+      const down = impact === 'down' ? this.#down : undefined
+      const incident = this.#incidents.ofCause(cause, atMs, down?.sinceMs)
+      if (IMPACTS[impact].isOutage) incident.downSeconds = secondsFrom(incident.sinceMs, atMs)
+    }
+    if (this.#down?.isJudged && !this.isDown) this.#endOfDown(this.#down.untilMs ?? atMs)
+    else if (this.#down !== undefined) this.#down.isJudged = true
+    return candidates
+  }
+
+  /** HAProxy was down until the reading that it has answered. */
+  #endOfDown(untilMs: number): void {
+    const incident = this.#incidents.all().findLast(({ cause }) => cause?.code === 'haproxy-halted')
+    const isUnbroken = incident !== undefined && incident.sinceMs >= (this.#down?.sinceMs ?? 0)
+    if (isUnbroken && !this.#holdsNothing) incident.downSeconds = secondsFrom(incident.sinceMs, untilMs)
+    this.#down = undefined
+  }
+
+  #impactOf({ alerts }: AlertGroup, atMs: number): Impact {
+    const impact = impactOf(alerts[0]) ?? 'unaffected'
+    const sinceMs = this.#down?.sinceMs ?? atMs
+    const getsNoRequests = this.#holdsNothing && sinceMs - this.#ownRequestAtMs > OWN_REQUESTS_MS
+    if (impact === 'down' && getsNoRequests) return 'backup-down'
+    // Visitors can have another cable than the ring.
+    if (impact === 'cut-off' && (getsNoRequests || this.traffic.isAnswering(atMs))) return 'unsure'
+    // A new site waits for its first certificate and its first server. It has no users yet.
+    return impact === 'no-certificate' && this.#emptyPools.length > 0 ? 'unaffected' : impact
+  }
+
+  #during(candidate: Candidate, { atMs, newFailures, facts }: Observed, state: State): BalancerImpact {
+    const { cause, incident, outcome } = candidate
+    const incidents = this.#incidents.ofTrouble(cause, incident)
+    const counted = this.#counted(incidents, cause, state, facts)
+    const isUnaffected = IMPACTS[candidate.impact].isUnnoticed === true
+    const isUnsure = state.unseen !== '' && byImpact(candidate, { impact: 'unsure' }) > 0
+    const impact = isUnaffected && newFailures > 0 ? 'failing' : isUnsure ? 'unsure' : candidate.impact
+    const isOver = incident !== undefined && incident.causeMs < atMs
+    const spare = this.#backups.find(({ pool, isUp }) => isUp && pool === cause.alerts[0].subject)
+    // Waiting requests have not failed yet, so the share would look too small.
+    const share = isFailing(impact) ? shareText(outcome?.failedShare ?? 0) : ''
+    // A cause that is over is not told as if it still held.
+    const details = [
+      share,
+      !isOver && cause.detail,
+      this.#suspect(cause),
+      impact === 'expired' && UNCOUNTED,
+    ]
+    const words = impact === 'backup' ? allDownText(cause) : undefined
+    if (isOver) this.#named = undefined
+    return {
+      ...counted,
+      impact,
+      title: isOver ? cause.past : (words ?? cause.present),
+      detail: details.filter(Boolean).join(' '),
+      backup: (impact === 'idle' ? spare?.name : counted.backup) ?? '',
+      unseen: candidate.impact === 'unsure' ? cause.alerts[0].name : counted.unseen,
+      failed: counted.failed + newFailures,
+      didUsersNotice: counted.didUsersNotice || impact === 'failing',
+      sinceMs: Math.min(incident === undefined ? cause.sinceMs : atMs, counted.sinceMs ?? atMs),
+      untilMs: IMPACTS[impact].isUnnoticed ? counted.untilMs : undefined,
+    }
+  }
+
+  /** Tells of the last incident. If users have noticed nothing, names the last cause. */
+  #afterErrors({ atMs, facts }: Observed, state: State): BalancerImpact {
+    const all = this.#incidents.all()
+    const last = all.toSorted((a, b) => a.lastMs - b.lastMs).at(-1)
+    if (last?.cause === undefined) {
+      const { result, untilMs = 0 } = this.#unnoticed ?? {}
+      if (result === undefined || atMs - untilMs >= RECENT_MS) return { ...NO_IMPACT, ...state }
+      const { title, sinceMs } = result
+      return { ...NO_IMPACT, ...state, title, sinceMs, untilMs, unseen: state.unseen || result.unseen }
+    }
+    const incidents = this.#incidents.ofTrouble(last.cause, last)
+    const earlier = all.filter(incident => !incidents.includes(incident))
+    const times = new Set(earlier.map(({ cause }) => cause?.keys[0])).size
+    const detail =
+      times === 0 ? '' : `Before that, ${formatCount(times, 'other trouble')} affected users.`
+    return { ...this.#counted(incidents, last.cause, state, facts), title: last.cause.past, detail }
+  }
+
+  #counted(
+    incidents: readonly Incident[],
+    cause: AlertGroup,
+    state: State,
+    facts: Facts,
+  ): BalancerImpact {
+    if (incidents.length === 0) return { ...NO_IMPACT, ...state }
+    const pools = [...new Set(incidents.map(({ pool }) => pool))]
+    return {
+      ...NO_IMPACT,
+      ...tallyOf(incidents),
+      evidence: state.evidence,
+      site: pools.length === 1 ? siteOf(pools[0], cause, facts) : '',
+      backup: incidents.findLast(({ backup }) => backup)?.backup ?? '',
+      unseen: incidents.find(({ unseen }) => unseen)?.unseen ?? '',
+      hasFailedLast: pools.some(pool => pool !== undefined && this.traffic.hasFailedLast(pool)),
+      sinceMs: Math.min(...incidents.map(({ sinceMs }) => sinceMs)),
+      untilMs: Math.max(...incidents.map(({ lastMs }) => lastMs)),
+    }
+  }
+
+  /** A request that crashes servers is the cause of the cause. */
+  #suspect({ code }: AlertGroup): string {
+    const request = this.traffic.alerts().find(alert => alert.code === 'request-crashes')
+    return request?.code === 'request-crashes' && code.startsWith('crash')
+      ? `${requestCauseText(request)}.`
+      : ''
+  }
+}
+
+type State = Pick<BalancerImpact, 'evidence' | 'unseen'>
+
+/** Returns the status that follows from a balancer's impact on users. */
+export function statusOf({ impact }: Pick<BalancerImpact, 'impact'>): Status {
+  return IMPACTS[impact].status
+}
+
+/** True if failed requests are the worst impact. */
+export function isFailing(impact: Impact): boolean {
+  return impact === 'failing' || impact === 'failing-often'
+}
+
+/** @returns undefined if requests have only waited, and the pool has a server again */
+function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | undefined {
+  const { backup, failed, failsOften, hasWaited } = outcome
+  if (backup !== undefined && !failsOften) return 'backup'
+  if (isEmpty && (failed > 0 || hasWaited)) return 'unserved'
+  if (failsOften) return 'failing-often'
+  return failed > 0 ? 'failing' : undefined
+}
+
+/** Beside a backup server, "has no server" would look false. */
+function allDownText({ code, alerts }: AlertGroup): string | undefined {
+  const [{ name, fields, root }] = alerts
+  if (code !== 'pool-empty' || alerts.length > 1 || root?.level !== 'error') return undefined
+  const { servers } = (fields as PoolCase).pool
+  return servers > 1 ? say`All ${servers} servers of ${name} are out` : undefined
+}
+
+/** Returns the name of the pool for the sentence about users. Empty if the title names it, or if it is the only one. */
+function siteOf(pool: string | undefined, { alerts }: AlertGroup, facts: Facts): string {
+  const isNamed = alerts.some(({ subject }) => subject === pool)
+  return pool === undefined || isNamed || facts.pools.length < 2 ? '' : titleOf(facts, pool)
+}
+
+function secondsFrom(sinceMs: number, untilMs: number): number {
+  return Math.max(1, Math.round((untilMs - sinceMs) / 1_000))
+}
+
+/** A request can begin in one second and fail in the next. So "all" begins a little below 1. */
+function shareText(share: number): string {
+  if (share === 0) return ''
+  if (share >= 0.95) return 'All requests fail now.'
+  return share > 0.6 ? 'Most requests fail now.' : `1 in ${Math.round(1 / share)} requests fails now.`
+}

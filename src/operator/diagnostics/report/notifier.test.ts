@@ -1,0 +1,192 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { VirtualClock } from '../../../../lab/simulator/index.ts'
+import type { SharedAlert, Status } from '../../../cluster/api/index.ts'
+import { silentLog } from '../../../base/tools/index.ts'
+import { type Notified, Notifier } from './notifier.ts'
+
+interface Second {
+  readonly alerts?: readonly string[]
+  readonly inhibited?: readonly string[]
+  readonly status?: Status
+  readonly hasFailedLast?: boolean
+  /** True if the balancers do not hear each other. */
+  readonly isSplit?: boolean
+}
+
+interface Message {
+  readonly node: string
+  readonly status: Status
+  readonly firing: readonly { readonly id: string }[]
+  readonly resolved: readonly { readonly id: string }[]
+}
+
+const alertFor = (id: string, isInhibited: boolean): SharedAlert => ({
+  id,
+  code: 'crashed',
+  subject: id,
+  title: `${id} crashes`,
+  pastTitle: `${id} crashed`,
+  sentence: id,
+  isInhibited,
+})
+
+/** Makes a ring whose balancers append their messages to one file. */
+function ring() {
+  const clock = new VirtualClock()
+  const directory = mkdtempSync(join(tmpdir(), 'notify-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const path = join(directory, 'messages')
+  writeFileSync(path, '')
+  const files = new Map<string, Notified>()
+  const start = async (node: string, command = `cat >> ${path}`) => {
+    const file = {
+      read: async () => files.get(node),
+      write: async (value: Notified) => void files.set(node, value),
+    }
+    const notifier = new Notifier({
+      clock,
+      log: silentLog,
+      node,
+      journal: { append: () => undefined } as never,
+      file,
+      command: () => command,
+    })
+    await notifier.load()
+    return notifier
+  }
+  /** @param notifiers by their positions. Undefined: that balancer is dead, but still counts */
+  const stay = async (
+    notifiers: readonly (Notifier | undefined)[],
+    seconds: number,
+    second: Second = {},
+  ) => {
+    const { alerts = [], inhibited = [], hasFailedLast = false, isSplit = false } = second
+    const status = second.status ?? (alerts.length === 0 ? 'ok' : 'degraded')
+    for (let i = 0; i < seconds; i++) {
+      clock.advance(1_000)
+      for (const [position, notifier] of notifiers.entries())
+        await notifier?.update({
+          summary: { status, title: 'A title.', impact: '', detail: '' },
+          alerts: [
+            ...alerts.map(id => alertFor(id, false)),
+            ...inhibited.map(id => alertFor(id, true)),
+          ],
+          hasFailedLast,
+          position: isSplit ? 0 : position,
+          notified: isSplit ? [] : notifiers.flatMap(other => other?.notified ?? []),
+        })
+    }
+  }
+  /** Returns for example `lb-1 degraded +web-2 -web-1`. */
+  const messages = () =>
+    readFileSync(path, 'utf8')
+      .split('\n')
+      .filter(Boolean)
+      .map(line => {
+        const { node, status, firing, resolved } = JSON.parse(line) as Message
+        return [
+          node,
+          status,
+          ...firing.map(({ id }) => `+${id}`),
+          ...resolved.map(({ id }) => `-${id}`),
+        ].join(' ')
+      })
+  return { start, stay, messages, path }
+}
+
+test('each new alert is sent, and so is its end, although the status stays the same', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['disk'] })
+  await stay(all, 14, { alerts: ['disk', 'web-2'] })
+  await stay(all, 14, { alerts: ['web-2'] })
+  await stay(all, 14)
+  expect(messages()).toEqual([
+    'lb-1 degraded +disk',
+    'lb-1 degraded +web-2',
+    'lb-1 degraded -disk',
+    'lb-1 ok -web-2',
+  ])
+})
+
+test('a short alert is not sent, and alerts that come together are one message', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 10, { alerts: ['one failed request'] })
+  await stay(all, 20)
+  await stay(all, 6, { alerts: ['web-1'] })
+  await stay(all, 30, { alerts: ['web-1', 'web-2'], status: 'outage' })
+  expect(messages()).toEqual(['lb-1 outage +web-1 +web-2'])
+})
+
+test('an alert that comes back after short pauses is sent once', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  for (let i = 0; i < 6; i++) {
+    await stay(all, 5, { alerts: ['web-1'] })
+    await stay(all, 2)
+  }
+  expect(messages()).toEqual(['lb-1 degraded +web-1'])
+})
+
+test('an inhibited alert is not sent, and one that was sent does not end by its inhibition', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-1'] })
+  await stay(all, 30, { alerts: ['cut-off'], inhibited: ['web-1', 'web-2'] })
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 degraded +cut-off'])
+})
+
+test('of two balancers the first one sends, and the second one takes over when the first is dead', async () => {
+  const { start, stay, messages } = ring()
+  const [first, second] = [await start('lb-1'), await start('lb-2')]
+  await stay([first, second], 30, { alerts: ['web-1'] })
+  await stay([undefined, second], 30, { alerts: ['web-2'] })
+  await stay([await start('lb-1'), second], 30, { alerts: ['web-2'] })
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-2 -web-1'])
+})
+
+test('balancers that do not hear each other both send', async () => {
+  const { start, stay, messages } = ring()
+  await stay([await start('lb-1'), await start('lb-2')], 30, { alerts: ['web-1'], isSplit: true })
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-1'])
+})
+
+test('if the command of the first balancer fails, the second one sends', async () => {
+  const { start, stay, messages } = ring()
+  await stay([await start('lb-1', 'exit 1'), await start('lb-2')], 30, { alerts: ['web-1'] })
+  expect(messages()).toEqual(['lb-2 degraded +web-1'])
+})
+
+test('a command that fails runs again after a pause', async () => {
+  const { start, stay, messages, path } = ring()
+  const all = [await start('lb-1', `cat >> ${path}; exit 1`)]
+  await stay(all, 40, { alerts: ['web-1'] })
+  expect(messages()).toHaveLength(1)
+  await stay(all, 10, { alerts: ['web-1'] })
+  expect(messages()).toHaveLength(2)
+})
+
+test('the next agent does not repeat an alert, and tells its end', async () => {
+  const { start, stay, messages } = ring()
+  await stay([await start('lb-1')], 14, { alerts: ['web-1'] })
+  const next = [await start('lb-1')]
+  await stay(next, 20, { alerts: ['web-1'] })
+  await stay(next, 14)
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
+})
+
+test('requests of a quiet site that fail far apart add up, and the end waits for an answer', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  for (let i = 0; i < 3; i++) {
+    await stay(all, 10, { alerts: ['web'], status: 'outage', hasFailedLast: true })
+    await stay(all, 40, { hasFailedLast: true })
+  }
+  expect(messages()).toEqual(['lb-1 outage +web'])
+  await stay(all, 3)
+  expect(messages()).toEqual(['lb-1 outage +web', 'lb-1 ok -web'])
+})

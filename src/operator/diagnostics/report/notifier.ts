@@ -1,0 +1,264 @@
+/**
+ * Runs the command `notify` for each error that begins or ends, as Alertmanager does. Errors that come together are
+ * one message. Balancers share the last message, and each waits longer than the one before it. So the first one that
+ * works sends it. Balancers that do not hear each other both send.
+ */
+import * as z from 'zod'
+import { type SharedAlert, type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
+import {
+  backoffMs,
+  type Clock,
+  count,
+  ifKnown,
+  type Log,
+  runHook,
+  say,
+  type StateFile,
+} from '../../../base/tools/index.ts'
+import type { Journal } from '../../../base/journal/index.ts'
+import { WINDOW_MS } from '../traffic/traffic-watch.ts'
+
+/** The alerts that were firing at the last message in the ring. */
+export interface Notified {
+  /** Wall clock time. */
+  readonly atMs: number
+  readonly alerts: readonly { readonly id: string; readonly title: string }[]
+}
+
+/** The state of the ring in one second. */
+export interface RingState {
+  readonly summary: Summary
+  /** The errors of all balancers. */
+  readonly alerts: readonly SharedAlert[]
+  /** True if no request was answered since the last one that failed. */
+  readonly hasFailedLast: boolean
+  /** The number of balancers with `notify` whose names come before this one. */
+  readonly position: number
+  /** The last messages that the other balancers know. */
+  readonly notified: readonly Notified[]
+}
+
+interface NotifierDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly node: string
+  readonly journal: Pick<Journal, 'append'>
+  readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
+  /** The setting `notify` that is in force. */
+  readonly command: () => string | undefined
+}
+
+/** An error counts when it has lasted this long, and so does its end. A single failed request must not wake anybody. */
+const FOR_MS = WINDOW_MS + 1_000
+/** A server that keeps crashing is up for a moment each time. A pause of up to this time does not end an error. */
+const DIP_MS_MAX = 3_000
+/** On a quiet site, requests fail far apart. Until one is answered, a pause of up to this time ends nothing. */
+const ANSWER_WAIT_MS = 60_000
+/** A message waits this long for more changes. */
+const GROUP_WAIT_MS = 1_000
+/** Each balancer waits this much longer than the one before it. That one's command and its news must fit into it. */
+const PEER_WAIT_MS = 5_000
+/** A command that fails runs again, because the network may have been the cause. */
+const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
+const NAMED_MAX = 10
+/** The actor in the journal. */
+export const NOTIFY = 'notify'
+/** The status `outage` begins and ends like an alert. No alert has this id. */
+const OUTAGE = ''
+
+export const NOTIFIED = z.object({
+  atMs: z.number(),
+  alerts: z.array(z.object({ id: z.string(), title: z.string() })),
+})
+
+/** An alert that was seen lately. `totalMs` is the time without its pauses. */
+interface Seen {
+  readonly alert: SharedAlert
+  readonly totalMs: number
+  readonly lastMs: number
+}
+
+export class Notifier {
+  readonly #deps: NotifierDeps
+  readonly #stopped = new AbortController()
+  readonly #seen = new Map<string, Seen>()
+  #notified: Notified | undefined
+  /** The time at which `#notified` was taken over. Its alerts count as seen then. */
+  #notifiedAtMs = 0
+  #dueSinceMs: number | undefined
+  #retry = { failures: 0, atMs: 0 }
+  #isRunning = false
+
+  constructor(deps: NotifierDeps) {
+    this.#deps = deps
+  }
+
+  get notified(): Notified | undefined {
+    return this.#notified
+  }
+
+  /** Goes on where the previous agent has ended. Without its file, errors are sent again. */
+  async load(): Promise<void> {
+    const notified = await this.#deps.file.read().catch(() => undefined)
+    this.#notified = notified && {
+      ...notified,
+      atMs: Math.min(notified.atMs, this.#deps.clock.wallMs()),
+    }
+    this.#notifiedAtMs = this.#deps.clock.nowMs()
+  }
+
+  /** Call this each second. Never rejects. Resolves when the command has ended, if this call has started it. */
+  async update(state: RingState): Promise<void> {
+    const nowMs = this.#deps.clock.nowMs()
+    for (const notified of state.notified)
+      if (notified.atMs > (this.#notified?.atMs ?? 0)) this.#adopt(notified)
+    this.#see(state, nowMs)
+    const command = this.#deps.command()
+    const sent = this.#notified?.alerts ?? []
+    const isNew = ({ alert }: Seen) => !alert.isInhibited && !sent.some(({ id }) => id === alert.id)
+    const goneMsOf = ({ id }: { readonly id: string }) =>
+      nowMs - (this.#seen.get(id)?.lastMs ?? this.#notifiedAtMs)
+    const begun = [...this.#seen.values()].filter(seen => seen.lastMs === nowMs && isNew(seen))
+    const endMs = state.hasFailedLast ? ANSWER_WAIT_MS : FOR_MS
+    const isDue =
+      begun.some(({ totalMs }) => totalMs >= FOR_MS) || sent.some(alert => goneMsOf(alert) >= endMs)
+    if (command === undefined || this.#isRunning) return
+    const isPending =
+      isDue || [...this.#seen.values()].some(seen => isNew(seen) && seen.totalMs >= FOR_MS)
+    this.#dueSinceMs = isPending ? (this.#dueSinceMs ?? nowMs) : undefined
+    const waitMs = GROUP_WAIT_MS + state.position * PEER_WAIT_MS
+    if (!isDue || nowMs - (this.#dueSinceMs ?? nowMs) < waitMs || nowMs < this.#retry.atMs) return
+    // The message also has the changes that are not due yet, so that they need no second one.
+    const ended = sent.filter(
+      alert => goneMsOf(alert) > (state.hasFailedLast ? ANSWER_WAIT_MS - 1_000 : DIP_MS_MAX),
+    )
+    await this.#send(
+      command,
+      state.summary,
+      begun.map(({ alert }) => alert),
+      ended,
+    )
+  }
+
+  stop(): void {
+    this.#stopped.abort()
+  }
+
+  #see({ summary, alerts, hasFailedLast }: RingState, nowMs: number): void {
+    const outage = {
+      id: OUTAGE,
+      code: 'outage',
+      subject: '',
+      title: '',
+      pastTitle: '',
+      sentence: '',
+      isInhibited: false,
+    }
+    // An alert counts unless it is inhibited on all balancers.
+    const all = alerts.toSorted((a, b) => Number(b.isInhibited) - Number(a.isInhibited))
+    const present = new Map(
+      [...all, ...(summary.status === 'outage' ? [outage] : [])].map(alert => [alert.id, alert]),
+    )
+    for (const [id, alert] of present) {
+      const { totalMs = 0, lastMs = nowMs } = this.#seen.get(id) ?? {}
+      const stepMs = nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
+      this.#seen.set(id, { alert, totalMs: totalMs + stepMs, lastMs: nowMs })
+    }
+    const isSent = (id: string) => this.#notified?.alerts.some(alert => alert.id === id)
+    for (const [id, { lastMs }] of this.#seen)
+      if (!isSent(id) && nowMs - lastMs > (hasFailedLast ? ANSWER_WAIT_MS : DIP_MS_MAX))
+        this.#seen.delete(id)
+  }
+
+  /** A message that only comes back from another balancer looks a little newer each time. */
+  #adopt(notified: Notified): void {
+    if (JSON.stringify(notified.alerts) === JSON.stringify(this.#notified?.alerts)) return
+    this.#notified = notified
+    this.#notifiedAtMs = this.#deps.clock.nowMs()
+    this.#dueSinceMs = undefined
+    this.#retry = { failures: 0, atMs: 0 }
+    this.#deps.file.write(notified).catch(() => undefined) // at worst, the next agent sends it again
+  }
+
+  async #send(
+    command: string,
+    summary: Summary,
+    begun: readonly SharedAlert[],
+    ended: Notified['alerts'],
+  ): Promise<void> {
+    const { clock, log, journal, node } = this.#deps
+    const before = this.#notified?.alerts ?? []
+    const kept = before.filter(alert => !ended.includes(alert))
+    const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
+    const message = wordsOf(summary, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
+    const env = {
+      NOTIFY_STATUS: message.status,
+      NOTIFY_STATUS_BEFORE: statusOf(before),
+      NOTIFY_NODE: node,
+      NOTIFY_SUMMARY: message.summary,
+      NOTIFY_DETAIL: message.detail,
+    }
+    const json = { text: `${node}: ${message.summary} ${message.detail}`.trim(), node, ...message }
+    const startedMs = clock.nowMs()
+    this.#isRunning = true
+    const problem = await runHook(
+      { command, env, input: `${JSON.stringify(json)}\n`, signal: this.#stopped.signal },
+      clock,
+    )
+    this.#isRunning = false
+    if (this.#stopped.signal.aborted) return
+    const tookMs = Math.round(clock.nowMs() - startedMs)
+    journal.append({
+      kind: 'command',
+      actor: NOTIFY,
+      command: `${message.status}: ${message.summary}`,
+      tookMs,
+      outcome: problem ?? 'done',
+    })
+    if (problem === undefined) return this.#adopt({ atMs: Math.round(clock.wallMs()), alerts })
+    const { failures } = this.#retry
+    this.#retry = { failures: failures + 1, atMs: clock.nowMs() + backoffMs(RETRY_BACKOFF, failures) }
+    log.error({ problem }, 'the command notify failed, so nobody may know of the alert; it runs again')
+  }
+}
+
+function isAlert({ id }: { readonly id: string }): boolean {
+  return id !== OUTAGE
+}
+
+function statusOf(alerts: Notified['alerts']): Status {
+  if (alerts.length === 0) return 'ok'
+  return alerts.every(isAlert) ? 'degraded' : 'outage'
+}
+
+/** The first line has the news. During an outage, it has the impact on users. */
+function wordsOf(
+  summary: Summary,
+  status: Status,
+  begun: readonly SharedAlert[],
+  ended: Notified['alerts'],
+) {
+  const listed = (texts: readonly string[]) => {
+    const more = texts.length > NAMED_MAX ? [`And ${texts.length - NAMED_MAX} more`] : []
+    return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}.`).join(' ')
+  }
+  const [first] = begun
+  const over = ended.length === 0 ? '' : `Resolved: ${listed(ended.map(({ title }) => title))}`
+  const isSummaryNews = summary.status === 'outage' || (first === undefined && over === '')
+  const news =
+    first === undefined
+      ? over
+      : say`${first.title}${ifKnown`, and ${count(begun.length - 1 || undefined, 'more alert')}`}. ${summary.impact}`.trim()
+  const line = isSummaryNews ? summaryLine(summary) : news
+  const details =
+    first === undefined
+      ? [line !== summaryLine(summary) && summaryLine(summary), summary.detail]
+      : [listed(begun.map(({ sentence }) => sentence))]
+  return {
+    status,
+    summary: line,
+    detail: [...details, line !== over && over].filter(Boolean).join(' '),
+    firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),
+    resolved: ended,
+  }
+}

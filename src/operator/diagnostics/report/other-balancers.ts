@@ -1,0 +1,194 @@
+/** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
+import type { BalancerView, Summary } from '../../../cluster/api/index.ts'
+import { type Clock, say } from '../../../base/tools/index.ts'
+import { balancersIn, otherBalancers } from '../../../cluster/tags/index.ts'
+import type { Peers } from '../../../cluster/peers/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import { statusOf } from './impact.ts'
+import type { Notified } from './notifier.ts'
+import { type NamedImpact, summaryOf } from './summary.ts'
+
+interface Deps {
+  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
+  readonly clock: Clock
+}
+
+/** A balancer's view, with wall clock times of this node in place of ages. */
+export type View = NamedImpact &
+  Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
+
+/** A request can get lost. So it is repeated, and a view counts only for some time. The status decides both. */
+const REPEAT_MS = { ok: 60_000, degraded: 10_000, outage: 2_000, unknown: 0 }
+/** A view counts for this many repeats. */
+const VALID_REPEATS = 4
+/** A balancer is not heard after this many questions without an answer. */
+const MISSES_MIN = 2
+/** Up to this many questions follow each other at once. */
+const RETRIES_MAX = 5
+/** The pause between two questions while the rates of the other balancers are needed. */
+const WATCHED_MS = 2_000
+const TIMEOUT_MS = 1_000
+/** Any member can say that it is a balancer. */
+const BALANCERS_MAX = 16
+
+/** Keeps the views of the other balancers. An idle site without an error and without an open page asks nothing. */
+export class OtherBalancers {
+  readonly #deps: Deps
+  readonly #onChange: () => void
+  readonly #heard = new Map<string, { readonly view: View; readonly atMs: number }>()
+  /** The number of questions that each balancer has not answered, since its last answer. */
+  readonly #misses = new Map<string, number>()
+  /** The balancers that are being asked because they have changed. True: one has changed again since then. */
+  readonly #following = new Map<string, boolean>()
+  #told = { key: '', atMs: Number.NEGATIVE_INFINITY }
+
+  constructor(deps: Deps, onChange: () => void) {
+    this.#deps = deps
+    this.#onChange = onChange
+  }
+
+  /** @param ageMsMax older views do not count. Default: all that are still valid */
+  views(ageMsMax?: number): View[] {
+    const { serf, clock } = this.#deps
+    const alive = otherBalancers(serf)
+    for (const name of this.#heard.keys()) if (!alive.includes(name)) this.#heard.delete(name)
+    return [...this.#heard.values()]
+      .filter(
+        ({ view, atMs }) =>
+          clock.nowMs() - atMs < (ageMsMax ?? VALID_REPEATS * REPEAT_MS[statusOf(view)]),
+      )
+      .map(({ view }) => view)
+  }
+
+  /** Lists the balancers that have answered before, and do not now. The ring needs some seconds more to see that. */
+  unheard(): string[] {
+    const alive = otherBalancers(this.#deps.serf)
+    for (const name of this.#misses.keys()) if (!alive.includes(name)) this.#misses.delete(name)
+    return [...this.#misses]
+      .filter(([name, misses]) => misses >= MISSES_MIN && this.#heard.has(name))
+      .map(([name]) => name)
+  }
+
+  /** Asks a balancer that says that its view has changed. Never throws. */
+  async follow(name: string): Promise<void> {
+    if (!otherBalancers(this.#deps.serf).includes(name)) return
+    if (this.#following.has(name)) return void this.#following.set(name, true)
+    do {
+      this.#following.set(name, false)
+      await this.#ask([name], undefined)
+    } while (this.#following.get(name) === true)
+    this.#following.delete(name)
+  }
+
+  /** Asks the others if their views are old or needed, and tells them if this one has changed. Never throws. */
+  async exchange(own: View, needsRates: boolean): Promise<void> {
+    const { serf, clock } = this.#deps
+    const others = otherBalancers(serf)
+    const alerts = own.alerts.map(({ id, title, isInhibited }) => [id, title, isInhibited])
+    const key = JSON.stringify([others, { ...own, alerts, rate: 0, detail: '', untilMs: 0 }])
+    const isIdle =
+      own.impact === 'none' && own.evidence === 'nothing' && own.title === '' && !own.gapUntilMs
+    const pauseMs = Math.min(
+      ...[own, ...this.views()].map(view =>
+        view.impact === 'none' ? Infinity : REPEAT_MS[statusOf(view)],
+      ),
+      isIdle ? Infinity : REPEAT_MS.ok,
+      needsRates ? WATCHED_MS : Infinity,
+      ...[...this.#misses.values()].map(misses => (misses <= RETRIES_MAX ? 0 : REPEAT_MS.degraded)),
+    )
+    if (others.length === 0 || (key === this.#told.key && clock.nowMs() - this.#told.atMs < pauseMs))
+      return
+    const hasChanged = key !== this.#told.key || this.#misses.size > 0
+    this.#told = { key, atMs: clock.nowMs() }
+    await this.#ask(others, hasChanged ? own.balancer : undefined)
+  }
+
+  async #ask(names: readonly string[], changed: string | undefined): Promise<void> {
+    if (!this.#deps.peers.canAsk('GET /v1/view')) return
+    const askedAtMs = this.#deps.clock.nowMs()
+    const views = await askForViews(this.#deps, names, changed, view => this.#store(view, askedAtMs))
+    const before = this.unheard().join()
+    for (const name of names.filter(name => !views.some(({ balancer }) => balancer === name)))
+      if ((this.#heard.get(name)?.atMs ?? 0) < askedAtMs)
+        this.#misses.set(name, (this.#misses.get(name) ?? 0) + 1)
+    if (this.unheard().join() !== before) this.#onChange()
+  }
+
+  #store(view: View, askedAtMs: number): void {
+    const before = this.#heard.get(view.balancer)
+    if (before !== undefined && before.atMs > askedAtMs) return // a later question was answered sooner
+    this.#heard.set(view.balancer, { view, atMs: askedAtMs })
+    const wasUnheard = this.#misses.delete(view.balancer)
+    const words = (known?: View) =>
+      [known?.impact, known?.evidence, known?.title, known?.hasFailedLast].join()
+    if (view.impact !== 'none' || wasUnheard || words(view) !== words(before?.view)) this.#onChange()
+  }
+}
+
+/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if no balancer is alive */
+export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
+  const balancers = balancersIn(deps.serf)
+  if (balancers.length === 0) return undefined
+  const hasKey = deps.peers.canAsk('GET /v1/view')
+  const views = hasKey ? await askForViews(deps, balancers, undefined) : []
+  if (views.length > 0) return summaryOf(views)
+  const why = hasKey
+    ? 'no balancer has answered'
+    : 'this host can ask the balancers only with a ring key'
+  return {
+    status: 'unknown',
+    title: `Not known: ${why}.`,
+    impact: '',
+    detail: say`Run muster status on ${balancers[0]}.`,
+  }
+}
+
+/** Turns the times of a view into ages. */
+export function toAnswer(view: View, nowMs: number): BalancerView {
+  const { balancer: _, sinceMs, untilMs, gapSinceMs, gapUntilMs, notified, ...rest } = view
+  const ago = (ms: number) => Math.max(0, Math.round(nowMs - ms))
+  const hasGap = gapSinceMs !== undefined && gapUntilMs !== undefined
+  return {
+    ...rest,
+    sinceAgoMs: sinceMs === undefined ? undefined : ago(sinceMs),
+    untilAgoMs: untilMs === undefined ? undefined : ago(untilMs),
+    gap: hasGap ? { sinceAgoMs: ago(gapSinceMs), untilAgoMs: ago(gapUntilMs) } : undefined,
+    notified: notified && { agoMs: ago(notified.atMs), alerts: notified.alerts },
+  }
+}
+
+function fromAnswer(balancer: string, answer: BalancerView, nowMs: number): View {
+  const { sinceAgoMs, untilAgoMs, gap, notified, ...rest } = answer
+  const at = (agoMs: number) => Math.max(0, Math.round(nowMs - agoMs))
+  return {
+    ...rest,
+    balancer,
+    sinceMs: sinceAgoMs === undefined ? undefined : at(sinceAgoMs),
+    untilMs: untilAgoMs === undefined ? undefined : at(untilAgoMs),
+    gapSinceMs: gap && at(gap.sinceAgoMs),
+    gapUntilMs: gap && at(gap.untilAgoMs),
+    notified: notified && { atMs: at(notified.agoMs), alerts: notified.alerts },
+  }
+}
+
+async function askForViews(
+  { peers, clock }: Deps,
+  names: readonly string[],
+  changed: string | undefined,
+  onView?: (view: View) => void,
+): Promise<View[]> {
+  const views: View[] = []
+  const onAnswer = (name: string, answer: BalancerView) => {
+    const view = fromAnswer(name, answer, clock.wallMs())
+    views.push(view)
+    onView?.(view)
+  }
+  await peers.askEach(
+    names.slice(0, BALANCERS_MAX),
+    'GET /v1/view',
+    { changed },
+    { timeoutMs: TIMEOUT_MS, onAnswer },
+  )
+  return views
+}

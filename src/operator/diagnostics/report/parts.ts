@@ -1,0 +1,385 @@
+/** Makes the parts of the report from the facts and alerts of `muster doctor`. */
+import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
+import type {
+  ReportAddress,
+  ReportBalancer,
+  ReportJob,
+  ReportPool,
+  ReportProvider,
+  ReportRefusal,
+  ReportRoute,
+  ReportServer,
+} from '../../../cluster/api/index.ts'
+import {
+  formatCount,
+  groupBy,
+  ifKnown,
+  isAtLeast,
+  joinNames,
+  parseHostPort,
+  say,
+} from '../../../base/tools/index.ts'
+import { isBalancer } from '../../../cluster/tags/index.ts'
+import type { BalancerSettings, BalancerStatus } from '../../../balancer/haproxy/index.ts'
+import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
+import { addressBalancerText, addressRole, addressUseText } from '../../../balancer/vip/sentences.ts'
+import { type Case, isOff, makeCases, poolsOf, titleOf } from '../alerts/cases.ts'
+import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
+import { type Alert, isStarting, sentenceOf } from '../alerts/alert.ts'
+import { caseAlerts } from '../alerts/alerts.ts'
+import { noteOf, sortedByName } from '../alerts/groups.ts'
+import { replicasOfInstance, sharedBy } from '../alerts/replicas.ts'
+import type { BackupServer } from '../../../balancer/metrics/index.ts'
+import type { NamedImpact } from './summary.ts'
+
+const OFF_NAMED_MAX = 2
+const REFUSALS_MAX = 100
+const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
+
+/** Lists all servers that the pools have or should have. @param canAskOthers false without a ring key */
+export function poolsFor(
+  facts: Facts,
+  { pools }: BalancerStatus,
+  backups: readonly BackupServer[],
+  canAskOthers: boolean,
+): ReportPool[] {
+  const cases = makeCases(facts).filter(about => about.server !== undefined || isMissing(about))
+  const pairs = cases.flatMap(about => [...new Set(poolsOf(about))].map(pool => ({ pool, about })))
+  const byPool = groupBy(pairs, ({ pool }) => pool)
+  return pools.map(({ name: pool, staticServers }) => {
+    const ofMembers = (byPool.get(pool) ?? []).map(({ about }) => serverFor(pool, about, canAskOthers))
+    const ofTemplate = staticServers.map(
+      ({ name, state, address }): ReportServer => ({
+        id: `${pool}/${name}`,
+        name,
+        address,
+        state: state === 'ready' ? 'ready' : 'out',
+        needsLook: state === 'down',
+        note: state === 'ready' ? '' : `is ${state}`,
+        unreachable: 'The template lists this server. It has no agent.',
+      }),
+    )
+    const ofBackups = backups.filter(backup => backup.pool === pool).map(backupFor)
+    // While a service changes its port, HAProxy can still have the old server with the same id.
+    const unique = new Map(
+      [...ofTemplate, ...ofBackups, ...ofMembers.toReversed()].map(server => [server.id, server]),
+    )
+    return {
+      name: pool,
+      title: titleOf(facts, pool),
+      servers: withTellingWeights(sortedByName([...unique.values()])),
+    }
+  })
+}
+
+/** A weight means something only beside another one. */
+function withTellingWeights(servers: readonly ReportServer[]): readonly ReportServer[] {
+  const weights = new Set(servers.flatMap(({ weight }) => weight ?? []))
+  return weights.size > 1 ? servers : servers.map(server => ({ ...server, weight: undefined }))
+}
+
+function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
+  return {
+    id: `${pool}/${name}`,
+    name,
+    address,
+    state: isUp ? 'ready' : 'out',
+    needsLook: !isUp,
+    note: isUp ? '' : 'is down',
+    isBackup: true,
+    unreachable: 'The configuration lists this server. It has no agent.',
+  }
+}
+
+/** Lists the containers that ask for requests, and have no pool for them. Undefined if there is none. */
+export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
+  const sites = (facts.containers ?? []).filter(isRefused)
+  const worstFirst = sites.toSorted(
+    (a, b) => Number(b.isBlocked === true) - Number(a.isBlocked === true),
+  )
+  const refusals = worstFirst.slice(0, REFUSALS_MAX).flatMap(site => {
+    const { container, routes, reason } = site
+    const [alert] = caseAlerts({ facts, name: container.name, site })
+    return alert && reason ? { container, routes, code: reason.code, sentence: sentenceOf(alert) } : []
+  })
+  return refusals.length === 0 ? undefined : refusals
+}
+
+export function isRefused(site: Case['site']): boolean {
+  return site?.reason !== undefined && site.pool === undefined && site.reason.code !== 'container-off'
+}
+
+/** True for a server that HAProxy should have: its service is not ready, and its member has not left or is drained. */
+function isMissing(about: Case): boolean {
+  const { member, service, site } = about
+  if (site !== undefined) return true
+  // Replicas come and go by plan, and a host may have none.
+  const isReplica =
+    service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
+  if (isReplica) return caseAlerts(about).some(alert => alert.level === 'error' || isStarting(alert))
+  return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
+}
+
+function idOf(pool: string, { name, server, service, member, site }: Case): string {
+  const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
+  const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
+  const owner = site === undefined ? (member?.name ?? name) : `${site.container.host}/${name}`
+  return `${pool}/${owner}${port === undefined ? '' : `:${port}`}`
+}
+
+function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
+  const { name, server, member, site } = about
+  // HAProxy's trouble is shown at the balancer, not at each server.
+  const alerts = caseAlerts(about).filter(({ code }) => code !== 'haproxy-down')
+  const error = alerts.find(({ level }) => level === 'error')
+  const notable = error ?? alerts.find(alert => isAtLeast('intended', alert))
+  const noted = error ?? alerts.find(({ code }) => code === 'container-out')
+  const state = stateOf(about)
+  const sessions = server?.traffic?.sessions ?? 0
+  const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
+  const off = state === 'drained' && isOff(about) ? ', off' : ''
+  const stateNote =
+    state === 'ready' ? '' : alerts.some(isStarting) ? 'starting' : `${state}${off || left}`
+  return {
+    id: idOf(pool, about),
+    name: server?.name ?? name,
+    member: member?.name ?? site?.container.host,
+    container: site?.container,
+    address: server?.address,
+    state,
+    needsLook: error !== undefined,
+    note: noted === undefined ? stateNote : noteOf(noted),
+    sentence: notable && (notable.code === 'partition' ? unheardText(about) : sentenceOf(notable)),
+    errorLine: error && about.service?.errorLine,
+    isSlow: alerts.some(({ code }) => code === 'slow') || undefined,
+    weight: state === 'ready' ? server?.weight : undefined,
+    isBackup: server?.isBackup || undefined,
+    isCutOff: error?.code === 'partition' || undefined,
+    unreachable: whyUnreachable(about, canAskOthers),
+  }
+}
+
+function unheardText({ name, facts, server }: Case): string {
+  const serves = server?.state === 'ready' ? ` ${name} still takes requests.` : ''
+  return `${facts.node} does not hear the agent of ${name}.${serves}`
+}
+
+function stateOf({ server, drain }: Case): ReportServer['state'] {
+  if (server?.state === 'ready') return 'ready'
+  if (drain !== undefined) return 'drained'
+  return server?.state === 'drain' && server.why !== 'ejected-flapping' && server.why !== 'ejected'
+    ? 'draining'
+    : 'out'
+}
+
+function whyUnreachable(
+  { server, member, facts, site }: Case,
+  canAskOthers: boolean,
+): string | undefined {
+  if (site !== undefined && member === undefined)
+    return `Others have started it. Ask Docker on ${site.container.host}.`
+  if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
+  if (member?.status !== 'alive') return 'Its agent does not answer.'
+  if (member.endpoints.some(({ state }) => state === 'plain'))
+    return 'It is a plain Serf member, without Muster.'
+  return canAskOthers || member.name === facts.node ? undefined : NO_RING_KEY
+}
+
+/** Returns the `id` of the server that an alert is about. */
+export function serverOf({ about, root }: Alert): string | undefined {
+  const subject = root?.about ?? about
+  const [pool] = subject === undefined ? [] : poolsOf(subject)
+  return subject === undefined || pool === undefined ? undefined : idOf(pool, subject)
+}
+
+/** Returns a sentence that names the servers that take the requests of a server that is out. */
+export function remainingServers(pools: readonly ReportPool[], id: string | undefined): string {
+  const servers = pools.find(pool =>
+    pool.servers.some(server => server.id === id && server.state !== 'ready'),
+  )?.servers
+  const names = (servers ?? [])
+    .filter(({ state, isBackup }) => state === 'ready' && !isBackup)
+    .map(server => (server.container ?? server).name)
+  if (names.length === 0) return ''
+  const subject = names.length > 3 ? `${names.length} other servers` : joinNames(names)
+  return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
+}
+
+/** Sums up a site without trouble. */
+export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts): string {
+  const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
+  if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'
+  const ready = servers.filter(({ state }) => state === 'ready').length
+  const off = facts.drains.filter(({ server }) =>
+    facts.members.some(member => member.name === server && isOff({ member })),
+  )
+  const offText = off
+    .slice(0, OFF_NAMED_MAX)
+    .map(
+      ({ server, by, reason }) =>
+        say` ${server} is drained by ${by}${ifKnown` (${reason})`} and is off.`,
+    )
+  const drained = [
+    ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
+  ].filter(name => !off.slice(0, OFF_NAMED_MAX).some(({ server }) => server === name))
+  const onPurpose =
+    drained.length === 0
+      ? ''
+      : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${offText.join('')}${onPurpose}`
+}
+
+/** Lists this node, then the other balancers that have not left, each with its own problem. */
+export function balancersFor(
+  { node, members }: Facts,
+  all: readonly NamedImpact[],
+  alerts: readonly Alert[],
+): ReportBalancer[] {
+  const [ownProblem] = alerts.flatMap(({ type }) => type.balancerNote ?? [])
+  const others = members.filter(
+    member => isBalancer(member.tags) && member.name !== node && member.status !== 'left',
+  )
+  return [{ name: node, status: 'alive' }, ...sortedByName(others)].map(({ name, status }) => {
+    if (status === 'failed') return { name, problem: 'is not heard' }
+    const isDown = all.some(
+      ({ balancer, impact }) => balancer === name && (impact === 'down' || impact === 'backup-down'),
+    )
+    if (isDown) return { name, problem: 'HAProxy is down', isDown }
+    return { name, problem: name === node ? ownProblem : undefined }
+  })
+}
+
+/** Lists the shared addresses with their balancers. @param moves the number of moves of each address */
+export function sharedAddressesFor(
+  { addresses }: Facts,
+  alerts: readonly Alert[],
+  moves: ReadonlyMap<string, number>,
+): ReportAddress[] {
+  return addresses.map((address, index) => {
+    const { ip, active } = address
+    // A problem of all addresses is shown only at the first one.
+    const isMinorProblem = ({ code, level, fields }: Alert) => {
+      const { ip: ownIp } = fields as { readonly ip?: string }
+      return (
+        code.startsWith('vip-') &&
+        level !== 'error' &&
+        (ownIp === undefined ? index === 0 : ownIp === ip)
+      )
+    }
+    const balancers = address.balancers.map(balancer => {
+      const { name, role, health, isSilent } = balancer
+      const isWell = ['ready', 'drained', 'leaving'].includes(health) && role !== 'fault' && !isSilent
+      return {
+        name,
+        role: addressRole(address, balancer),
+        note: addressBalancerText(address, balancer),
+        needsLook: !isWell,
+      }
+    })
+    const notes = alerts.filter(isMinorProblem).map(sentenceOf)
+    return { ip, active, moves: moves.get(ip) ?? 0, balancers, notes }
+  })
+}
+
+/** While its engine does not answer, the provider of containers still lists the last ones. Only an alert tells that. */
+export function providersFor(
+  providers: readonly ReportProvider[],
+  raised: readonly RaisedAlert[],
+): ReportProvider[] {
+  const [note] = raised.flatMap(alert => (alert.code === 'containers-unseen' ? alert.problem : []))
+  return providers.map(provider =>
+    provider.name === 'docker' && note !== undefined
+      ? { ...provider, state: 'unknown', note }
+      : provider,
+  )
+}
+
+/** Lists the addresses on which HAProxy takes requests, such as `:443`. */
+export function addressesFor({ frontends }: BalancerSettings): string[] {
+  const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
+  return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
+}
+
+/** Lists the pool of each host name and path, with the end of its certificate. */
+export function routesFor(
+  { frontends }: BalancerSettings,
+  certificates: readonly CertificateMessage[],
+): ReportRoute[] {
+  const routes = Object.values(frontends).flatMap(({ routes, pool, tls }) => {
+    const endOf = (host: string | undefined) => {
+      const wildcard = host?.replace(/^[^.]+/, '*')
+      const files = tls?.certificates ?? []
+      const { until } =
+        certificates.find(({ name }) => name === host || name === wildcard) ??
+        // The names in the user's own files are not known here, so only a single file is sure to fit.
+        certificates.find(({ name }) => files.length === 1 && name === files[0]) ??
+        {}
+      return until === undefined ? undefined : Date.parse(until)
+    }
+    const isRouted = (name: string) =>
+      routes.some(({ host, path }) => path === null && host.includes(name))
+    const all = routes.flatMap(({ host: hosts, path, pool }) =>
+      (hosts.length === 0 ? [undefined] : hosts).map(host => ({ host, path: path ?? undefined, pool })),
+    )
+    // Each known name also has a route to no site, which only counts without a real one.
+    const served = new Set(
+      all.filter(route => route.pool !== NO_SITE_POOL).map(({ host, path }) => `${host} ${path}`),
+    )
+    const listed = all.filter(
+      route => route.pool !== NO_SITE_POOL || !served.has(`${route.host} ${route.path}`),
+    )
+    // The frontend's own pool gets the names without a route. `undefined` stands for all other names.
+    const otherHosts = [...(tls?.hosts ?? []).filter(name => !isRouted(name)), undefined]
+    const others = pool == null ? [] : otherHosts.map(host => ({ host, pool }))
+    return [...listed, ...others].map(route => ({
+      ...route,
+      pool: route.pool === NO_SITE_POOL ? undefined : route.pool,
+      certificateEndMs: endOf(route.host),
+    }))
+  })
+  // HTTP and HTTPS share one row. It shows the certificate that ends first.
+  const rows = groupBy(routes, ({ host, path, pool }: ReportRoute) =>
+    JSON.stringify([host, path, pool]),
+  )
+  const endMsOf = (route: ReportRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY
+  return [...rows.values()].map(same => same.reduce((a, b) => (endMsOf(b) < endMsOf(a) ? b : a)))
+}
+
+/** Lists the drains of operators, and the services that stop or start on purpose. */
+export function jobsFor(facts: Facts): ReportJob[] {
+  const { drains, servers } = facts
+  const stops = servers
+    .filter(({ why }) => why === 'draining')
+    .map(({ name, traffic }) => ({
+      title: `Stopping ${name}`,
+      note: `${formatCount(traffic?.sessions ?? 0, 'request')} left`,
+    }))
+  const starts = makeCases(facts)
+    .filter(about => about.service !== undefined)
+    .flatMap(about => caseAlerts(about).slice(0, 1))
+    .filter(isStarting)
+    .flatMap(({ about }) => about?.service ?? [])
+    .map(({ name, node }) => ({
+      title: `Starting ${name} on ${node}`,
+      note: 'it gets requests when it is ready',
+    }))
+  return [...drains.map(drainJob), ...stops, ...starts]
+}
+
+function drainJob({ server, pool, by, reason, sessions, heldBack, addresses }: DrainFacts): ReportJob {
+  const usesAddress = addresses !== undefined && (addresses.held > 0 || addresses.connections !== 0)
+  const isDone = sessions === 0 && heldBack === undefined && !usesAddress
+  const left = usesAddress ? addressUseText(addresses) : `${formatCount(sessions, 'request')} left`
+  const progress = heldBack === undefined ? left : 'still in traffic'
+  const query = new URLSearchParams({ server, ...(pool === undefined ? {} : { pool }) })
+  return {
+    title: isDone ? `${server} is drained` : `Draining ${server}`,
+    note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
+    stop: {
+      label: 'Take it back',
+      command: `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`,
+      method: 'DELETE',
+      path: `/v1/drain?${query.toString()}`,
+    },
+  }
+}

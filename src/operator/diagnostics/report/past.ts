@@ -1,0 +1,159 @@
+import {
+  summaryLine,
+  NotFoundError,
+  type ReportMoment,
+  type HealthReport,
+  type ReportServer,
+  type Summary,
+} from '../../../cluster/api/index.ts'
+import { groupBy } from '../../../base/tools/index.ts'
+import type { Journal, JournalQuery, PoolServer } from '../../../base/journal/index.ts'
+import { type Impact, IMPACTS } from '../alerts/impacts.ts'
+import { Timeline } from './timeline.ts'
+import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
+
+/** Limits for the memory, together about 15 MB. Older times come from the journal. */
+const SUMMARIES_MAX = 7_200
+const ROWS_MAX = 40_000
+/** A record for each failed request would push all others out of the journal. */
+const RECORD_PAUSE_MS = 60_000
+/** After this time, even a trouble without a known cause goes into the journal. */
+const NOTABLE_MS = 10_000
+
+interface Recorded {
+  readonly summary: Summary
+  readonly impact: Impact | 'unknown'
+  readonly isSymptom: boolean
+  readonly atMs: number
+}
+
+/** Remembers what the dashboard has shown: all of it in memory, and the summaries also in the journal. */
+export class Past {
+  readonly #journal: Journal
+  readonly #summaries = new Timeline<Summary>(SUMMARIES_MAX)
+  readonly #reports = new Timeline<HealthReport>(ROWS_MAX)
+  #lastJson = { summary: '', report: '' }
+  #recorded: Recorded | undefined
+
+  constructor(journal: Journal) {
+    this.#journal = journal
+  }
+
+  add({ atMs, report: whole }: ReportMoment): void {
+    const report = { ...whole, sinks: undefined, providers: undefined } // their counts change all the time
+    // Sentences have ages and rates, so they change each second. They alone are no reason for a new copy.
+    const isLeftOut = (key: string) => ['summary', 'sentence', 'need'].includes(key)
+    const reportJson = JSON.stringify(report, (key, value: unknown) =>
+      isLeftOut(key) ? undefined : value,
+    )
+    const summary = JSON.stringify(report.summary)
+    const rows =
+      report.pools.flatMap(pool => pool.servers).length + report.changes.length + report.routes.length
+    if (reportJson !== this.#lastJson.report) this.#reports.add(atMs, report, rows)
+    if (summary !== this.#lastJson.summary) this.#summaries.add(atMs, report.summary)
+    this.#lastJson = { summary, report: reportJson }
+  }
+
+  /** Marks a time without an agent. Call it before the first summary after that time. */
+  addGap(node: string, gap: Gap): void {
+    const summary = summaryOfGap(node, gap)
+    this.#summaries.add(gap.sinceMs, summary)
+    this.#lastJson.summary = ''
+    this.#write(summary, 'unknown', gap.untilMs)
+  }
+
+  /**
+   * Writes a new summary to the journal. If only its numbers have changed, does so once a minute.
+   * @param impact the worst impact on any balancer
+   * @param isSymptom true if no alert names a cause
+   */
+  record(summary: Summary, impact: Impact, isSymptom: boolean, atMs: number): void {
+    const last = this.#recorded
+    // Each normal start has symptoms. They are recorded only if they last, or affect users.
+    const isBrief =
+      isSymptom && atMs - (summary.sinceMs ?? 0) < NOTABLE_MS && IMPACTS[impact].isUnnoticed
+    if (isBrief && summary.status === 'degraded' && (last?.summary.status ?? 'ok') === 'ok') return
+    const kept = withoutEvidence(summary)
+    if (last === undefined || last.impact === 'unknown')
+      return this.#write(kept, impact, atMs, isSymptom)
+    const isOld = atMs - last.atMs >= RECORD_PAUSE_MS
+    const hasNewWords =
+      impact !== last.impact || (impact !== 'none' && kept.title !== last.summary.title)
+    // Single requests can fail again and again. It is their end that waits, so that history hides no failure.
+    const canWait = last.impact === 'failing' && last.isSymptom && isSymptom && kept.status !== 'outage'
+    const isDue =
+      (hasNewWords && !canWait) || (isOld && summaryLine(kept) !== summaryLine(last.summary))
+    if (isDue) this.#write(kept, impact, atMs, isSymptom)
+  }
+
+  /** Returns the summary of a time. Older times come from the journal, which has only the notable summaries. */
+  async summaryAt(atMs: number): Promise<Summary | undefined> {
+    const known = this.#summaries.at(atMs)
+    if (known !== undefined) return known
+    const read = async (query: JournalQuery) =>
+      (await this.#journal.read({ kinds: ['status'], limit: 1, ...query })).records[0]
+    const record = await read({ untilMs: atMs })
+    if (record?.kind !== 'status') return undefined
+    // The record of a gap is written at its end.
+    const next = await read({ after: record.index })
+    if (next?.kind === 'status' && next.status === 'unknown' && (next.sinceMs ?? 0) <= atMs)
+      return summaryIn(next)
+    const detail = `${record.detail} This is the journal's last summary before that time.`.trim()
+    return { ...summaryIn(record), detail }
+  }
+
+  /** @param now gives the parts that the journal does not have. @throws NotFoundError */
+  async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
+    const summary = await this.summaryAt(atMs)
+    if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
+    const shown = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
+    const report = shown ?? (await this.#reportInJournal(atMs, now))
+    return { atMs, report: { ...report, summary } }
+  }
+
+  #write(summary: Summary, impact: Impact | 'unknown', atMs: number, isSymptom = false): void {
+    this.#recorded = { summary, impact, isSymptom, atMs }
+    this.#journal.append({ kind: 'status', ...summaryIn(summary) })
+  }
+
+  async #reportInJournal(atMs: number, now: HealthReport): Promise<HealthReport> {
+    const byPool = groupBy((await this.#journal.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
+    const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
+    const pools = [...names].map(name => ({
+      name,
+      title: now.pools.find(pool => pool.name === name)?.title ?? name,
+      servers: (byPool.get(name) ?? []).map(toReportServer),
+    }))
+    const changes = now.changes.filter(change => change.atMs <= atMs)
+    return {
+      ...now,
+      next: undefined,
+      alerts: [],
+      jobs: [],
+      balancers: [{ name: now.node }],
+      pools,
+      scale: [],
+      sinks: undefined,
+      providers: undefined,
+      refusals: undefined,
+      changes,
+    }
+  }
+}
+
+function summaryIn({ status, title, impact, detail, sinceMs }: Summary): Summary {
+  return { status, title, impact, detail, sinceMs }
+}
+
+/** A quiet site has requests in one minute, and none in the next. That is not worth a record. */
+function withoutEvidence(summary: Summary): Summary {
+  const isCalm = [ALL_IS_WELL, NO_TROUBLE].includes(summary.title)
+  return isCalm ? { ...summary, title: NO_TROUBLE, impact: '' } : summary
+}
+
+function toReportServer({ pool, server, address, state, reason }: PoolServer): ReportServer {
+  const id = `${pool}/${server.split(':')[0]}:${address.split(':').at(-1)}`
+  const shown = state === 'ready' ? 'ready' : state === 'drain' ? 'draining' : 'out'
+  const note = state === 'ready' ? '' : reason
+  return { id, name: server, address, state: shown, needsLook: state === 'down', note }
+}

@@ -1,0 +1,356 @@
+import * as z from 'zod'
+import {
+  type FailureList,
+  type FigureHistory,
+  type Figures,
+  NotFoundError,
+  type PeerFigures,
+  type ReportPool,
+  type TrafficSample,
+} from '../../../cluster/api/index.ts'
+import { groupBy, sleep, sumOf } from '../../../base/tools/index.ts'
+import {
+  addTo,
+  countUpTo,
+  type Histogram,
+  HistogramJson,
+  histogramJson,
+  mergeSlowPaths,
+  type Metrics,
+  NO_TRAFFIC,
+  percentilesOf,
+  type Sample,
+  type Series,
+} from '../../../balancer/metrics/index.ts'
+import { askBalancer, type AskDeps, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
+import { type Absence, absenceText } from '../traffic/sentences.ts'
+import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
+import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
+import {
+  type FigureQuery,
+  type OwnFigures,
+  ownFiguresJson,
+  type TrafficStore,
+} from '../traffic/traffic-store.ts'
+import { Timeline } from './timeline.ts'
+
+export interface SiteTrafficDeps extends AskDeps {
+  readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer'>
+  readonly store: TrafficStore
+  /** The setting `access_log`. */
+  readonly wantsAccessLog: () => boolean
+}
+
+const SLOW_PATHS_MAX = 32
+const SERVERS_MAX = 20_000
+const rate = z.number().min(0).max(1e12)
+
+/** One second of a pool or server. */
+interface Part extends Omit<Figures, 'times'> {
+  /** The times of the newest answers, and the length of the time in which they came. */
+  readonly window?: { readonly times: Histogram; readonly windowMs: number } | undefined
+}
+
+/** A list of values is short, so the seconds of the last hour need little memory. */
+const PartJson: z.ZodType<Part> = z
+  .tuple([rate, rate, count, count.nullable(), z.tuple([HistogramJson, count]).nullable()])
+  .transform(([requests, failed, waiting, answerMs, window]) => ({
+    requests,
+    failed,
+    waiting,
+    answerMs: answerMs ?? undefined,
+    window: window === null ? undefined : { times: window[0], windowMs: window[1] },
+  }))
+
+const partsByName = (sizeMax: number) =>
+  z
+    .array(z.tuple([z.string(), PartJson]))
+    .max(sizeMax)
+    .transform(parts => new Map(parts))
+
+/** One second of one balancer. `pools` also has `ALL`. The keys of `servers` are their ids. */
+const OwnTraffic = z.object({
+  pools: partsByName(POOLS_MAX),
+  servers: partsByName(SERVERS_MAX).optional(),
+})
+type OwnTraffic = z.output<typeof OwnTraffic>
+
+/** Nobody waits longer for another balancer. Its answer may still come. */
+const WAIT_MS = 700
+/** One late answer does not make a balancer missing. */
+const ANSWER_VALID_MS = 3_500
+/** Only every tenth second is kept for a look back, and at most so many characters of them. */
+const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
+
+/**
+ * The traffic of all balancers. Each one keeps only its own, and asks the others while somebody looks.
+ * So nothing is sent while no page is open.
+ */
+export class SiteTraffic {
+  readonly #deps: SiteTrafficDeps
+  readonly #past = new Timeline<{ readonly atMs: number; readonly json: string }>(PAST.charactersMax)
+  readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
+  readonly #asking = new Map<string, Promise<void>>()
+  /** Undefined while HAProxy does not answer. */
+  #reading: Sample | undefined
+  #pools: readonly ReportPool[] = []
+  #hasLog = true
+  #keptAtMs = 0
+
+  constructor(deps: SiteTrafficDeps) {
+    this.#deps = deps
+  }
+
+  /** Call this each second. @param pools give the servers their ids */
+  add(reading: Sample | undefined, pools: readonly ReportPool[]): void {
+    this.#reading = reading
+    this.#pools = pools
+    if (reading === undefined) return
+    const atMs = reading.wallMs
+    this.#hasLog = reading.timed !== undefined
+    this.#deps.store.add(slotOf(reading))
+    if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
+    this.#keptAtMs = atMs
+    const json = JSON.stringify(ownTrafficJson(this.#own(reading, true)))
+    this.#past.add(atMs, { atMs, json }, json.length)
+  }
+
+  /** Asks the other balancers for their last second. Never throws, and waits only a moment. */
+  async ask(withServers = true): Promise<void> {
+    const others = otherBalancersOf(this.#deps).filter(({ absence }) => absence === undefined)
+    for (const name of this.#heard.keys())
+      if (!others.some(other => other.name === name)) this.#heard.delete(name)
+    if (others.length === 0) return
+    for (const { name } of others.filter(other => !this.#asking.has(other.name)))
+      this.#asking.set(
+        name,
+        this.#askOne(name, withServers).finally(() => this.#asking.delete(name)),
+      )
+    const done = new AbortController()
+    const timeout = sleep(this.#deps.clock, WAIT_MS, done.signal).catch(() => undefined)
+    await Promise.race([Promise.all(this.#asking.values()), timeout])
+    done.abort()
+  }
+
+  /**
+   * Returns the last second, with the answers to the last `ask`.
+   * @param rates the requests a second of balancers that can only be heard by gossip
+   */
+  now(withServers = true, rates: Readonly<Record<string, number>> = {}): TrafficSample {
+    const { clock } = this.#deps
+    const others = otherBalancersOf(this.#deps).map(({ name, absence }) => {
+      const heard = this.#heard.get(name)
+      const isNew = heard !== undefined && clock.nowMs() - heard.atMs < ANSWER_VALID_MS
+      return [name, absence ?? (isNew ? heard.answer : 'silent')] as const
+    })
+    const own = this.#reading === undefined ? 'unmeasured' : this.#own(this.#reading, withServers)
+    const sample = this.#sampleOf(Math.round(clock.wallMs()), own, others)
+    return {
+      ...sample,
+      servers: withServers ? sample.servers : undefined,
+      balancers: { ...rates, ...sample.balancers },
+    }
+  }
+
+  /** Returns a second of the last hour. Undefined if no balancer has measured it. */
+  async at(atMs: number): Promise<TrafficSample | undefined> {
+    const request = { ago: this.#agoMs(atMs) }
+    const others = await Promise.all(
+      otherBalancersOf(this.#deps).map(
+        async ({ name, absence }) =>
+          [
+            name,
+            absence ??
+              (await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)),
+          ] as const,
+      ),
+    )
+    const json = this.#keptAt(atMs)
+    const own = json === undefined ? 'unmeasured' : OwnTraffic.parse(json)
+    const sample = this.#sampleOf(atMs, own, others)
+    return Object.keys(sample.balancers).length === 0 ? undefined : sample
+  }
+
+  /** Answers `GET /v1/own-traffic`. @throws NotFoundError if nothing was measured */
+  ownTraffic({
+    ago,
+    servers,
+  }: {
+    ago?: number | undefined
+    servers?: boolean | undefined
+  }): PeerFigures {
+    const answer =
+      ago === undefined
+        ? this.#reading && ownTrafficJson(this.#own(this.#reading, servers === true))
+        : this.#keptAt(this.#deps.clock.wallMs() - ago)
+    if (answer === undefined) throw new NotFoundError('nothing was measured then')
+    return answer as PeerFigures
+  }
+
+  /** Answers `GET /v1/own-figures`. */
+  async ownFigures(query: FigureQuery): Promise<PeerFigures> {
+    return ownFiguresJson(await this.#ownFigures(query))
+  }
+
+  /** Asks all balancers, also this one. */
+  figures(query: FigureQuery): Promise<AllFigures> {
+    return askForFigures(this.#deps, query, this.#ownFigures(query))
+  }
+
+  async history(query: FigureQuery): Promise<FigureHistory> {
+    return historyOf(await this.figures(query))
+  }
+
+  async failures(query: FigureQuery): Promise<FailureList> {
+    return failuresOf(await this.figures(query))
+  }
+
+  async #ownFigures(query: FigureQuery): Promise<OwnFigures> {
+    const figures = await this.#deps.store.figures(query)
+    if (this.#hasLog) return figures
+    const lack = this.#deps.wantsAccessLog() ? 'log-unknown' : 'log-off'
+    return { ...figures, lacks: [...figures.lacks, lack] }
+  }
+
+  async #askOne(name: string, withServers: boolean): Promise<void> {
+    const last = this.#heard.get(name)
+    const isNew = last !== undefined && this.#deps.clock.nowMs() - last.atMs < ANSWER_VALID_MS
+    const known = isNew && typeof last.answer === 'object' ? last.answer.servers : undefined
+    const request = { servers: withServers || known === undefined }
+    const answer = await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)
+    if (answer === 'silent') return // its last answer holds for a moment
+    const whole = typeof answer === 'string' ? answer : { ...answer, servers: answer.servers ?? known }
+    this.#heard.set(name, { answer: whole, atMs: this.#deps.clock.nowMs() })
+  }
+
+  #own({ pools }: Sample, withServers: boolean): OwnTraffic {
+    const { clock, metrics } = this.#deps
+    const partOf = (series: Series | undefined): Part => ({
+      ...(series?.figures ?? NO_TRAFFIC),
+      window: series?.recentTimes(clock.nowMs()),
+    })
+    const parts = [...pools.keys()].map(pool => [pool, partOf(metrics.ofPool(pool))] as const)
+    const servers = (withServers ? this.#pools : []).flatMap(({ name: pool, servers }) =>
+      servers.map(({ id, address = '', isSlow }) => {
+        const series = metrics.ofServer(pool, address)
+        // A slow server gets few requests, but its answer time is what people look for.
+        return [id, isSlow ? { ...partOf(series), answerMs: series?.meanMs } : partOf(series)] as const
+      }),
+    )
+    return {
+      pools: new Map([[ALL, partOf(metrics.all)], ...parts]),
+      servers: withServers ? new Map(servers) : undefined,
+    }
+  }
+
+  #sampleOf(
+    atMs: number,
+    own: OwnTraffic | Absence,
+    others: readonly (readonly [string, OwnTraffic | Absence])[],
+  ): TrafficSample {
+    const all = [[this.#deps.serf.local().name, own] as const, ...others]
+    const known = all.flatMap(([name, traffic]) =>
+      typeof traffic === 'string' ? [] : { name, traffic },
+    )
+    const missing = all.flatMap(([name, absence]) =>
+      typeof absence === 'string' && absence !== 'left' ? { name, why: absenceText(absence) } : [],
+    )
+    const sumsOf = (field: keyof OwnTraffic) => {
+      const parts = known.flatMap(({ traffic }) => [...(traffic[field] ?? [])])
+      const byKey = [...groupBy(parts, ([key]) => key)]
+      return Object.fromEntries(
+        byKey.map(([key, group]) => [key, sumParts(group.map(([, part]) => part))]),
+      )
+    }
+    const { [ALL]: total = NO_TRAFFIC, ...pools } = sumsOf('pools')
+    const rates = known.map(
+      ({ name, traffic }) => [name, traffic.pools.get(ALL)?.requests ?? 0] as const,
+    )
+    return {
+      atMs,
+      total,
+      pools,
+      servers: sumsOf('servers'),
+      balancers: Object.fromEntries(rates),
+      missing: missing.length === 0 ? undefined : missing,
+    }
+  }
+
+  #agoMs(atMs: number): number {
+    return Math.max(0, Math.round(this.#deps.clock.wallMs() - atMs))
+  }
+
+  #keptAt(atMs: number): unknown {
+    const kept = this.#past.at(atMs)
+    return kept && atMs - kept.atMs < 2 * PAST.pauseMs ? JSON.parse(kept.json) : undefined
+  }
+}
+
+/** Writes a second so that the schema `OwnTraffic` can read it. */
+function ownTrafficJson({ pools, servers }: OwnTraffic) {
+  const jsonOf = (parts: ReadonlyMap<string, Part>, sizeMax: number) =>
+    [...parts]
+      .slice(0, sizeMax)
+      .map(([name, { requests, failed, waiting, answerMs, window }]) => [
+        name,
+        [
+          requests,
+          failed,
+          Math.floor(waiting),
+          answerMs === undefined ? null : Math.floor(answerMs),
+          window === undefined ? null : [histogramJson(window.times), Math.floor(window.windowMs)],
+        ],
+      ])
+  return { pools: jsonOf(pools, POOLS_MAX), servers: servers && jsonOf(servers, SERVERS_MAX) }
+}
+
+/** @param parts one of each balancer */
+function sumParts(parts: readonly Part[]): Figures {
+  const rounded = (rate: number) => Math.round(rate * 10) / 10
+  // A slow server has a mean although it may have no request now.
+  const means = parts.flatMap(({ answerMs, requests }) =>
+    answerMs === undefined ? [] : { weight: requests || 1, ms: answerMs * (requests || 1) },
+  )
+  const windows = parts.flatMap(({ window }) => window ?? [])
+  const windowMs = Math.max(...windows.map(window => window.windowMs))
+  const times = windows.reduce((sum, window) => addTo(sum, window.times), new Map<number, number>())
+  const percentiles = percentilesOf(times)
+  return {
+    requests: rounded(sumOf(parts, 'requests')),
+    failed: rounded(sumOf(parts, 'failed')),
+    waiting: sumOf(parts, 'waiting'),
+    answerMs: means.length === 0 ? undefined : Math.round(sumOf(means, 'ms') / sumOf(means, 'weight')),
+    times: percentiles && { ...percentiles, answers: countUpTo(times), windowMs },
+  }
+}
+
+function slotOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Slot {
+  const answersOf = groupBy(timed, ({ pool }) => pool)
+  const tallies = [...pools].flatMap(([pool, reading]) => {
+    const { requests, failed, failures } = reading
+    const waiting = reading.waiting + reading.queued
+    const counts = (answersOf.get(pool) ?? []).map(({ bucket, weight }) => [bucket, weight] as const)
+    const slow = mergeSlowPaths(
+      (answersOf.get(pool) ?? []).flatMap(({ slow, ms, weight }) =>
+        slow ? { ...slow, count: Math.round(weight), totalMs: ms * Math.round(weight), maxMs: ms } : [],
+      ),
+      SLOW_PATHS_MAX,
+    )
+    const isIdle = requests + failed + waiting + failures.length + counts.length === 0
+    return isIdle
+      ? []
+      : [
+          [
+            pool,
+            { requests, failed, waiting, times: addTo(new Map(), counts), failures, slow },
+          ] as const,
+        ]
+  })
+  const all = tallies.reduce(
+    (sum, [, tally]) => addTally(sum, { ...tally, failures: [], slow: [] }),
+    emptyTally(),
+  )
+  const waiting = tallies.reduce((sum, [, tally]) => sum + tally.waiting, 0)
+  const withAll = tallies.length === 0 ? [] : [[ALL, { ...all, waiting }] as const, ...tallies]
+  return { atMs: wallMs, measuredMs: spanMs, isSampled, pools: new Map(withAll) }
+}

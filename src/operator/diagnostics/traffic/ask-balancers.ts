@@ -1,0 +1,85 @@
+/** Asks other balancers for their figures. Their answers can be anything. */
+import * as z from 'zod'
+import {
+  InvalidAnswerError,
+  type MissingBalancer,
+  NotFoundError,
+  type RequestOf,
+} from '../../../cluster/api/index.ts'
+import type { Clock } from '../../../base/tools/index.ts'
+import { isBalancer } from '../../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../../cluster/peers/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import { type Absence, absenceText } from './sentences.ts'
+import type { AllFigures } from './site-figures.ts'
+import { type FigureQuery, OwnFigures } from './traffic-store.ts'
+
+export interface AskDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
+}
+
+/** Any member can say that it is a balancer. */
+const BALANCERS_MAX = 16
+/** A person waits for the answers. */
+export const ANSWER_MS_MAX = 3_000
+
+/** Lists the other balancers. Those with an `absence` cannot be asked. */
+export function otherBalancersOf({ serf, peers }: AskDeps) {
+  const self = serf.local().name
+  const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
+  const listed = others.map(({ name, status }) => {
+    const ofRing = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
+    return { name, absence: ofRing ?? (peers.canAsk('GET /v1/own-figures') ? undefined : 'no-key') }
+  })
+  const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
+  // One that lives is always named, so that the figures do not look complete without it.
+  return listed
+    .sort((a, b) => rankOf(a) - rankOf(b))
+    .flatMap((balancer, index) => {
+      if (index < BALANCERS_MAX) return [balancer]
+      return balancer.absence === undefined ? [{ ...balancer, absence: 'too-many' as const }] : []
+    })
+}
+
+/** Never throws. */
+export async function askBalancer<
+  E extends 'GET /v1/own-traffic' | 'GET /v1/own-figures',
+  T extends object,
+>(
+  { peers }: AskDeps,
+  name: string,
+  endpoint: E,
+  request: RequestOf<E>,
+  schema: z.ZodType<T>,
+): Promise<T | Absence> {
+  try {
+    const answer = await peers.ask(name, endpoint, request, { timeoutMs: ANSWER_MS_MAX })
+    return z.validate(schema, answer) ? schema.parse(answer) : 'invalid'
+  } catch (failure) {
+    if (failure instanceof InvalidAnswerError) return 'invalid'
+    return failure instanceof NotFoundError ? 'unmeasured' : 'silent'
+  }
+}
+
+/** Never throws. @param own the figures of this node, if it is a balancer */
+export async function askForFigures(
+  deps: AskDeps,
+  query: FigureQuery,
+  own?: Promise<OwnFigures>,
+): Promise<AllFigures> {
+  const untilMs = Math.round(deps.clock.wallMs())
+  const asked = otherBalancersOf(deps).map(
+    ({ name, absence }) =>
+      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-figures', query, OwnFigures)] as const,
+  )
+  const answers = new Map<string, OwnFigures>(own && [[deps.serf.local().name, await own]])
+  const missing: MissingBalancer[] = []
+  for (const [name, pending] of asked) {
+    const answer = await pending
+    if (typeof answer === 'string') missing.push({ name, why: absenceText(answer) })
+    else answers.set(name, answer)
+  }
+  return { query, untilMs, answers, missing }
+}

@@ -1,0 +1,71 @@
+import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
+import { isAbandoned, isFailedCall } from '../../../balancer/metrics/index.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import type { RequestCause } from '../alerts/request-alert.ts'
+
+const KEPT_MAX = 200
+/** Visitors choose the paths. So a sentence has only their beginning, and nothing that a shell would run. */
+const PATH_LENGTH_MAX = 80
+
+/** Remembers why requests have ended early in the last ten minutes, so that a sentence can name them. */
+export class RequestCauses {
+  /** The newest is last. */
+  #requests: readonly (AccessRecord & Pick<RequestCause, 'code'>)[] = []
+
+  /** The numbers of requests that HAProxy could not read. They have no pool and no path. */
+  #unread: readonly { readonly atMs: number; readonly count: number }[] = []
+
+  /** The number of requests that were too large, or not HTTP. */
+  get unread(): number {
+    return sumOf(this.#unread, 'count')
+  }
+
+  add(earlyEnds: readonly AccessRecord[], atMs: number): void {
+    const count = earlyEnds.filter(
+      ({ method, ending }) => method === '<BADREQ>' && ending === 'PR',
+    ).length
+    this.#unread = [...this.#unread, { atMs, count }].filter(
+      second => second.count > 0 && Math.abs(atMs - second.atMs) < RECENT_MS,
+    )
+    const added = earlyEnds.flatMap(request => {
+      const code = codeOf(request)
+      return code === undefined ? [] : [{ ...request, code }]
+    })
+    const recent = [...this.#requests, ...added].filter(request => atMs - request.atMs < RECENT_MS)
+    this.#requests = recent.slice(-KEPT_MAX)
+  }
+
+  /** Returns one cause for each kind and pool, the most frequent first. */
+  since(sinceMs: number): RequestCause[] {
+    const recent = this.#requests.filter(({ atMs }) => atMs >= sinceMs)
+    return byFrequency(recent, ({ code, pool }) => `${code} ${pool}`).flatMap(group => {
+      const [first] = group
+      if (first === undefined) return []
+      const requests = byFrequency(group, nameOf).flatMap(same => same.slice(0, 1).map(nameOf))
+      // A client's timeout of 3 s is logged as 2,998 ms, and sentences round down.
+      const tookMs = Math.min(...group.map(({ durationMs }) => Math.round(durationMs / 100) * 100))
+      return [{ code: first.code, pool: first.pool, requests: requests.slice(0, 3), tookMs }]
+    })
+  }
+}
+
+function codeOf(request: AccessRecord): RequestCause['code'] | undefined {
+  if (request.isSuspect) return 'request-crashes'
+  if (request.server === undefined) return undefined
+  if (request.ending === 'PH' && request.status === 502) return 'answer-refused'
+  if (request.isStalledUpload) return 'upload-timed-out'
+  if (request.ending === 'sH') return 'request-timed-out'
+  if (request.ending === 'sD' && request.status !== 101) return 'answer-timed-out'
+  if (request.ending === 'SD' && request.status !== 101) return 'answer-broken'
+  if (isFailedCall(request)) return 'call-failed'
+  return isAbandoned(request) ? 'request-abandoned' : undefined
+}
+
+function nameOf({ method, path }: AccessRecord): string {
+  return `${method} ${path}`.slice(0, PATH_LENGTH_MAX).replace(/[^\w /.%~@:,=+-]/g, '_')
+}
+
+function byFrequency<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
+  return [...groupBy(items, keyOf).values()].sort((a, b) => b.length - a.length)
+}

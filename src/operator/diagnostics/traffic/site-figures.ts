@@ -1,0 +1,154 @@
+/** Adds up the figures of all balancers, and says what they lack. Pure. */
+import type {
+  FailedRequests,
+  FailureList,
+  FigureHistory,
+  FigurePoint,
+  FigureSeries,
+  MissingBalancer,
+} from '../../../cluster/api/index.ts'
+import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { countUpTo, mergeFailures, percentilesOf } from '../../../balancer/metrics/index.ts'
+import { failureText } from '../../../balancer/metrics/sentences.ts'
+import { type FigureLack, gapText, lackText } from './sentences.ts'
+import { addTally, ALL, emptyTally, POOLS_MAX, type Slot, startOfStep, type Tally } from './slot.ts'
+import { type FigureQuery, type OwnFigures, STEPS } from './traffic-store.ts'
+
+/** The answers of all balancers to one question. */
+export interface AllFigures {
+  readonly query: FigureQuery
+  /** The time of the question, by this node's clock. */
+  readonly untilMs: number
+  /** By the name of the balancer. */
+  readonly answers: ReadonlyMap<string, OwnFigures>
+  readonly missing: readonly MissingBalancer[]
+}
+
+/** A reading belongs to the step in which it ends. So a complete step can lack one or two of them. */
+const GAP_MS_MIN = 3_000
+const REQUESTS_LISTED = 20
+
+export function historyOf(all: AllFigures): FigureHistory {
+  const { range, pool = ALL, each } = all.query
+  const { stepMs, shortStepMs } = STEPS[range]
+  const shortSeriesOf = (name: string) =>
+    [name, seriesOf(all, name, 'shortSteps', shortStepMs)] as const
+  return {
+    ...coverageOf(all),
+    series: seriesOf(all, pool, 'steps', stepMs),
+    pools: each ? Object.fromEntries(poolsIn(all).map(shortSeriesOf)) : undefined,
+  }
+}
+
+export function failuresOf(all: AllFigures): FailureList {
+  const { pool: asked = ALL } = all.query
+  const requests = (asked === ALL ? poolsIn(all) : [asked])
+    .flatMap(pool =>
+      mergeFailures(wholeOf(all, pool).failures, REQUESTS_LISTED).map(
+        ({ code, ...failure }): FailedRequests => ({ pool, what: failureText(code), ...failure }),
+      ),
+    )
+    .sort((a, b) => b.count - a.count)
+    .slice(0, REQUESTS_LISTED)
+  const slow = (asked === ALL ? poolsIn(all) : [asked])
+    .flatMap(pool =>
+      wholeOf(all, pool).slow.map(({ totalMs, ...path }) => ({
+        pool,
+        ...path,
+        meanMs: Math.round(totalMs / Math.max(1, path.count)),
+      })),
+    )
+    .sort((a, b) => b.meanMs - a.meanMs)
+    .slice(0, REQUESTS_LISTED)
+  const { failed } = wholeOf(all, asked)
+  return {
+    ...coverageOf(all),
+    failed,
+    requests,
+    slow: slow.length === 0 ? undefined : slow,
+    others: Math.max(0, failed - sumOf(requests, 'count')),
+  }
+}
+
+function coverageOf({ query: { range }, untilMs, answers, missing }: AllFigures) {
+  const lacks = [...answers].flatMap(([balancer, { lacks, whole }]) =>
+    (whole.isSampled ? [...lacks, 'sampled' as FigureLack] : lacks).map(lack => ({ lack, balancer })),
+  )
+  const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
+    lackText(
+      lack,
+      group.map(({ balancer }) => balancer),
+    ),
+  )
+  for (const [balancer, figures] of answers) {
+    const gapMs = gapIn(figures, figures.whole.atMs, figures.untilMs, figures.whole)
+    if (gapMs > 0) notes.push(gapText(balancer, gapMs))
+  }
+  return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
+}
+
+function seriesOf(all: AllFigures, pool: string, list: 'steps' | 'shortSteps', stepMs: number) {
+  const balancers = [...all.answers.values()].map(figures => ({
+    figures,
+    // The clocks of two hosts may differ.
+    shiftMs: Math.round((all.untilMs - figures.untilMs) / stepMs) * stepMs,
+    slots: new Map(figures[list].map(slot => [startOfStep(slot.atMs, stepMs), slot])),
+  }))
+  const { rangeMs } = STEPS[all.query.range]
+  const points: FigurePoint[] = []
+  for (let atMs = startOfStep(all.untilMs - rangeMs, stepMs); atMs <= all.untilMs; atMs += stepMs) {
+    const parts = balancers.map(({ figures, shiftMs, slots }) => {
+      const beginMs = atMs - shiftMs
+      const slot = slots.get(beginMs)
+      return { slot, gapMs: gapIn(figures, beginMs, beginMs + stepMs, slot) }
+    })
+    const slots = parts.flatMap(({ slot }) => (slot?.measuredMs ? slot : []))
+    const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
+    if (slots.length > 0) points.push({ atMs, ...pointOf(slots, pool), isPartial })
+  }
+  const { requests, failed, times } = wholeOf(all, pool)
+  const percentiles = percentilesOf(times)
+  return {
+    stepMs,
+    points,
+    requests,
+    failed,
+    times: percentiles && { ...percentiles, answers: countUpTo(times), windowMs: rangeMs },
+  } satisfies FigureSeries
+}
+
+/** @param slots one of each balancer */
+function pointOf(slots: readonly Slot[], pool: string): Omit<FigurePoint, 'atMs'> {
+  const parts = slots.map(({ pools, measuredMs }) => {
+    const tally = pools.get(pool) ?? emptyTally()
+    const seconds = measuredMs / 1_000
+    return { ...tally, requests: tally.requests / seconds, failed: tally.failed / seconds }
+  })
+  const { requests, failed, times } = parts.reduce(addTally, emptyTally())
+  // One failure in half an hour must not become 0.
+  const rounded = (rate: number) => Number(rate >= 100 ? rate.toFixed() : rate.toPrecision(3))
+  return {
+    requests: rounded(requests),
+    failed: rounded(failed),
+    waiting: sumOf(parts, 'waiting'),
+    ...percentilesOf(times),
+  }
+}
+
+/** Returns for how long a balancer has counted nothing between two times of its own clock. */
+function gapIn(figures: OwnFigures, beginMs: number, endMs: number, slot: Slot | undefined): number {
+  const { sinceMs = figures.untilMs, untilMs, whole } = figures
+  const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
+  const gapMs = expectedMs - (slot?.measuredMs ?? 0)
+  return gapMs >= GAP_MS_MIN ? gapMs : 0
+}
+
+function wholeOf({ answers }: AllFigures, pool: string): Tally {
+  const tallies = [...answers.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
+  return tallies.reduce(addTally, emptyTally())
+}
+
+function poolsIn({ answers }: AllFigures): string[] {
+  const names = new Set([...answers.values()].flatMap(({ whole }) => [...whole.pools.keys()]))
+  return [...names].filter(name => name !== ALL).slice(0, POOLS_MAX)
+}

@@ -1,0 +1,213 @@
+/** Keeps a week of this balancer's traffic on disk. docs/decisions/0039 has the reasons. */
+import { join } from 'node:path'
+import * as z from 'zod'
+import type { Range } from '../../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
+import { LineFiles } from './drivers/line-files.ts'
+import {
+  addSlot,
+  ALL,
+  count,
+  emptySlot,
+  type Slot,
+  SlotJson,
+  slotJson,
+  startOfStep,
+  type Tally,
+} from './slot.ts'
+
+const MINUTE_MS = 60_000
+const HOUR_MS = 60 * MINUTE_MS
+
+/** `shortStepMs` is for the series of each pool. */
+export const STEPS = {
+  '10m': { rangeMs: 10 * MINUTE_MS, stepMs: 10_000, shortStepMs: 20_000 },
+  '1h': { rangeMs: HOUR_MS, stepMs: 10_000, shortStepMs: 2 * MINUTE_MS },
+  '24h': { rangeMs: 24 * HOUR_MS, stepMs: 5 * MINUTE_MS, shortStepMs: HOUR_MS },
+  '7d': { rangeMs: 168 * HOUR_MS, stepMs: 30 * MINUTE_MS, shortStepMs: 6 * HOUR_MS },
+} as const satisfies Record<Range, object>
+
+/** Each has its own files. The first has the finest steps. */
+const KEPT_RANGES = ['1h', '24h', '7d'] as const
+/** Enough for about 150 busy pools. With more, the oldest figures go early. There are six files. */
+const FILE_BYTES_MAX = 8 * 2 ** 20
+const SLOTS_MAX = 400
+
+/** The figures of one balancer for one question. */
+export const OwnFigures = z.object({
+  /** The time of the answer, by that balancer's clock. */
+  untilMs: count,
+  /** The time of its oldest figures. Before it, nothing is missing: the balancer may be new. */
+  sinceMs: count.optional(),
+  /** One slot for each step, with only the pool of the question, and without failures. */
+  steps: z.array(SlotJson).max(SLOTS_MAX),
+  /** One slot for each short step, with the counts of all pools. Empty unless they are asked for. */
+  shortSteps: z.array(SlotJson).max(SLOTS_MAX),
+  /** The whole range. */
+  whole: SlotJson,
+  lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
+})
+export type OwnFigures = z.output<typeof OwnFigures>
+
+/** Writes figures so that the schema `OwnFigures` can read them. */
+export function ownFiguresJson({ steps, shortSteps, whole, ...rest }: OwnFigures) {
+  return {
+    ...rest,
+    steps: steps.map(slotJson),
+    shortSteps: shortSteps.map(slotJson),
+    whole: slotJson(whole),
+  }
+}
+
+export interface FigureQuery {
+  readonly range: Range
+  /** Default: all. */
+  readonly pool?: string | undefined
+  /** Also asks for the short series of each pool. */
+  readonly each?: boolean | undefined
+}
+
+interface Tier {
+  readonly stepMs: number
+  readonly files: LineFiles
+  /** The slot of the present step, which is not on disk yet. */
+  open: Slot | undefined
+}
+
+/** A killed agent loses only its last 10 s. The longer steps that it had begun are made again from the finest. */
+export class TrafficStore implements AsyncDisposable {
+  readonly #deps: { readonly clock: Clock; readonly log: Log }
+  readonly #tiers: readonly Tier[]
+  #isUnsaved = false
+
+  constructor(directory: string, deps: { readonly clock: Clock; readonly log: Log }) {
+    this.#deps = deps
+    this.#tiers = KEPT_RANGES.map(range => {
+      const { rangeMs, stepMs } = STEPS[range]
+      const limits = { linesMax: rangeMs / stepMs + 10, bytesMax: FILE_BYTES_MAX }
+      return {
+        stepMs,
+        files: new LineFiles(join(directory, `${range}.jsonl`), limits),
+        open: undefined,
+      }
+    })
+  }
+
+  /** Call this before `add`. Never throws. */
+  async load(): Promise<void> {
+    const [finest, ...longer] = this.#tiers as [Tier, ...Tier[]]
+    const lastLines: string[] = []
+    const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100 // each stop adds a line
+    await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
+    const slots = lastLines.flatMap(line => slotIn(line) ?? [])
+    for (const tier of longer) {
+      const stepOf = (atMs: number) => startOfStep(atMs, tier.stepMs)
+      const lastStep = stepOf(slots.at(-1)?.atMs ?? 0)
+      let isWritten = false
+      await this.#read(tier, line => (isWritten = stepOf(timeIn(line)) === lastStep))
+      if (isWritten) continue
+      for (const slot of slots) if (stepOf(slot.atMs) === lastStep) this.#addTo(tier, slot)
+    }
+  }
+
+  /** @param slot one reading */
+  add(slot: Slot): void {
+    for (const tier of this.#tiers) this.#addTo(tier, slot)
+  }
+
+  /** Never throws. What cannot be read is a gap. */
+  async figures({ range, pool = ALL, each = false }: FigureQuery): Promise<OwnFigures> {
+    const { rangeMs, stepMs, shortStepMs } = STEPS[range]
+    const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
+    const untilMs = Math.round(this.#deps.clock.wallMs())
+    const fromMs = startOfStep(untilMs - rangeMs, stepMs) + stepMs
+    const [steps, shortSteps] = [new Map<number, Slot>(), new Map<number, Slot>()]
+    const whole = emptySlot(fromMs)
+    const isAsked = (name: string) => each || pool === ALL || name === pool
+    let sinceMs: number | undefined
+    const take = (line: string) => {
+      const atMs = timeIn(line)
+      if (atMs <= untilMs) sinceMs = Math.min(sinceMs ?? atMs, atMs)
+      const slot = atMs >= fromMs && atMs <= untilMs ? slotIn(line) : undefined
+      if (slot === undefined) return
+      addSlot(whole, slot, (tally, name) => (isAsked(name) ? tally : undefined))
+      addSlot(slotFor(steps, atMs, stepMs), slot, (tally, name) =>
+        name === pool ? { ...tally, failures: [], slow: [] } : undefined,
+      )
+      if (each) addSlot(slotFor(shortSteps, atMs, shortStepMs), slot, countsOf)
+    }
+    const open = tier.open && lineOf(tier.open) // now, because it may be written during the reading
+    await this.#read(tier, take)
+    if (open !== undefined) take(open)
+    return {
+      untilMs,
+      sinceMs,
+      steps: [...steps.values()],
+      shortSteps: [...shortSteps.values()],
+      whole,
+      lacks: this.#isUnsaved ? ['unsaved'] : [],
+    }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#write(this.#tiers[0] as Tier)
+  }
+
+  #addTo(tier: Tier, slot: Slot): void {
+    const { open, stepMs } = tier
+    if (open && startOfStep(open.atMs, stepMs) !== startOfStep(slot.atMs, stepMs))
+      void this.#write(tier)
+    addSlot((tier.open ??= emptySlot(slot.atMs)), slot)
+  }
+
+  async #write(tier: Tier): Promise<void> {
+    const { open } = tier
+    tier.open = undefined
+    if (open === undefined) return
+    try {
+      await tier.files.append(lineOf(open))
+      this.#isUnsaved = false
+    } catch (failure) {
+      if (!this.#isUnsaved) this.#warn('save', failure)
+      this.#isUnsaved = true
+    }
+  }
+
+  #read(tier: Tier, onLine: (line: string) => unknown): Promise<void> {
+    return tier.files.read(onLine).catch(failure => this.#warn('read', failure))
+  }
+
+  #warn(verb: 'read' | 'save', failure: unknown): void {
+    const text = `cannot ${verb} the figures of traffic, so charts have a gap; requests are not affected`
+    this.#deps.log.warn({ reason: messageOf(failure) }, text)
+  }
+}
+
+function slotFor(slots: Map<number, Slot>, atMs: number, stepMs: number): Slot {
+  const startMs = startOfStep(atMs, stepMs)
+  const slot = slots.get(startMs) ?? emptySlot(startMs)
+  slots.set(startMs, slot)
+  return slot
+}
+
+function countsOf(tally: Tally): Tally {
+  return { ...tally, times: new Map(), failures: [], slow: [] }
+}
+
+function lineOf(slot: Slot): string {
+  return JSON.stringify(slotJson(slot))
+}
+
+/** A line begins with its time, so most lines need not be parsed. @returns NaN for a damaged line */
+function timeIn(line: string): number {
+  return Number(/^\[(\d{1,15}),/.exec(line)?.[1])
+}
+
+/** @returns undefined for a damaged line */
+function slotIn(line: string): Slot | undefined {
+  try {
+    return SlotJson.parse(JSON.parse(line))
+  } catch {
+    return undefined
+  }
+}

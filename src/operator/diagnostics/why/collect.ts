@@ -1,0 +1,327 @@
+/** Collects the facts for a question from this node and from other agents. */
+import type {
+  AddressReport,
+  DrainReport,
+  HistoryRecord,
+  HostFacts,
+} from '../../../cluster/api/index.ts'
+import { type Clock, deferred, formatAddress, ipToBytes } from '../../../base/tools/index.ts'
+import { addressUseOf } from '../../../balancer/drain/index.ts'
+import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
+import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
+import type { JournalQuery } from '../../../base/journal/index.ts'
+import { appliesTo, memberOf, SERVER_NAME, toNamedServer } from '../../../balancer/pool/index.ts'
+import { findReplicas } from '../../../replicas/autoscaler/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import {
+  balancersIn,
+  isHostLocal,
+  otherBalancers,
+  readEndpoints,
+  traefikAgentsIn,
+} from '../../../cluster/tags/index.ts'
+import type {
+  AgentFacts,
+  BalancerFacts,
+  ClusterFacts,
+  DrainFacts,
+  Facts,
+  MemberFacts,
+} from '../alerts/facts.ts'
+import { environmentsOf, localFacts } from './local-facts.ts'
+import { runsServices } from './other-agents.ts'
+import { findSites } from './site-search.ts'
+import type { Sources } from './sources.ts'
+import { matchesMember, nameInJournal } from './search-term.ts'
+
+const PROBE_MS = 1_500
+/** Time limit for reading drains, journal or files. The API's client waits 10 s in total. */
+const READ_TIMEOUT_MS = 4_000
+const RECORDS_MAX = 60
+/** Members that fail within this time of each other probably have one cause. */
+const TOGETHER_MS = 30_000
+/** Members that failed longer ago do not count as failed together. */
+const TOGETHER_AGE_MS_MAX = 3_600_000
+/** The kinds of records about this node as a whole. */
+const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'address'] as const
+
+/**
+ * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
+ * @param isQuick probes no server, does not read the journal, and reads the files only after an
+ * error. Asks no other agent, but uses their last answers
+ */
+export async function collectFacts(
+  sources: Sources,
+  searchTerm?: string,
+  { isQuick = false } = {},
+): Promise<Facts> {
+  const { serf, balancer, journal, clock } = sources
+  const node = serf.local().name
+  const known = sources.overview.known()
+  const replicas = findReplicas(known, searchTerm)
+  // The first replica has the name of its service, but the question is about all.
+  const service = replicas === undefined ? findLocalService(sources, searchTerm) : undefined
+  // Other agents do not know the service by its name, but as `node:port`, or by its pool.
+  const sharedName =
+    service?.endpoint === undefined
+      ? (replicas?.pool ?? searchTerm)
+      : `${node}:${service.endpoint.port}`
+  const local = await localFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
+  const services = local.services.filter(({ name }) => service === undefined || name === service.name)
+  const own = { ...local, services }
+  const members = findMembers(sources, service === undefined ? sharedName : node, own)
+  const recordQuery =
+    searchTerm === undefined
+      ? { kinds: NODE_RECORDS }
+      : { subject: nameInJournal(searchTerm, own.servers) }
+  const [others, drains, records, balancerFacts, scaled, addresses, differences] = await Promise.all([
+    isQuick
+      ? { answers: [...sources.others.lastAnswers()], silent: [] }
+      : askOthers(sources, members, own, sharedName),
+    isQuick ? localDrains(sources, own) : readDrains(sources),
+    isQuick ? [] : readRecords(sources, recordQuery),
+    readBalancerFacts(sources, isQuick),
+    isQuick ? known : sources.overview.ask(searchTerm),
+    readAddresses(sources, searchTerm),
+    isQuick || searchTerm !== undefined ? [] : sources.compareSettings(),
+  ])
+  const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
+  const all = [own, ...others.answers.map(([name, answer]) => factsFrom(name, answer))]
+  const last = [...sources.others.lastAnswers()]
+  const environments = [[node, { environments: environmentsOf(sources) }] as const, ...last]
+  return {
+    searchTerm,
+    node,
+    isAboutService: service !== undefined,
+    members: members.map(member => memberFacts(sources, member, records, poolServers)),
+    servers: all.flatMap(agent => agent.servers),
+    services: all.flatMap(agent => agent.services),
+    pools: all.flatMap(agent => agent.pools),
+    drains,
+    addresses,
+    scaled,
+    nowMs: clock.wallMs(),
+    records,
+    ...findSites(sources, searchTerm),
+    unusedPools: balancer?.unusedPools() ?? [],
+    titles: balancer?.titles() ?? new Map(),
+    balancer: balancerFacts,
+    cluster: clusterFacts(sources),
+    raised: [
+      ...serf.alerts(),
+      ...sources.raised(),
+      ...(isQuick ? [] : sources.keyAlerts()),
+      ...differences,
+    ],
+    reported: [
+      ...last.flatMap(([node, { alerts }]) => alerts.map(alert => ({ ...alert, node }))),
+      ...sources.reported(),
+    ],
+    environments: environments.flatMap(([node, host]) =>
+      host.environments.map(found => ({ ...found, node })),
+    ),
+    needsKey: sources.others.needsKey,
+    journalProblem: journal.problem,
+    silent: others.silent,
+  }
+}
+
+/** Finds a service of this host. On a balancer, a pool or member with this name has priority. */
+function findLocalService({ services, serf, balancer }: Sources, searchTerm: string | undefined) {
+  if (searchTerm === undefined) return undefined
+  const others = balancer === undefined ? [] : [...balancer.status().pools, ...serf.members()]
+  if (searchTerm === 'haproxy' || others.some(({ name }) => name === searchTerm)) return undefined
+  return services().find(({ name }) => name === searchTerm)
+}
+
+/** @param searchTerm undefined: a balancer finds all members, other nodes only themselves */
+function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
+  const { serf, balancer } = sources
+  const all = serf.members().filter(({ status }) => status !== 'none')
+  if (searchTerm === undefined)
+    return balancer === undefined ? all.filter(({ name }) => name === serf.local().name) : all
+  const names = new Set([
+    ...own.services.map(({ node }) => node),
+    ...own.servers.flatMap(({ pool, name, address }) => [
+      name,
+      memberOf(toNamedServer(pool, name, address)),
+    ]),
+  ])
+  return all.filter(
+    member => names.has(member.name) || matchesMember(searchTerm, member, defaultPoolOf(sources)),
+  )
+}
+
+/** Returns the pool of plain Serf members: `plain_pool` on a balancer, otherwise `web`. */
+function defaultPoolOf({ balancer }: Sources): string {
+  return balancer?.settings().plain_pool ?? 'web'
+}
+
+/**
+ * Asks the agents of `members`. If this node is not a balancer, also asks the balancers.
+ * @param searchTerm undefined: asks members for all they know, and balancers about this node
+ */
+async function askOthers(
+  sources: Sources,
+  members: readonly SerfMember[],
+  own: AgentFacts,
+  searchTerm?: string,
+) {
+  const { serf, balancer, others } = sources
+  const self = serf.local().name
+  if (searchTerm === undefined && balancer !== undefined) {
+    const silent = await others.askAll()
+    return { answers: [...others.lastAnswers()], silent }
+  }
+  const isReady = (member: string) =>
+    own.servers.some(({ name, state }) => name === member && state === 'ready')
+  const nodes = members
+    .filter(member => member.name !== self && runsServices(member))
+    .map(({ name }) => name)
+    .sort((a, b) => Number(isReady(a)) - Number(isReady(b)))
+  const balancers = balancer === undefined ? otherBalancers(serf) : []
+  const { answers, silent } = await others.askAbout([...balancers, ...nodes], searchTerm ?? self)
+  return { answers: [...answers], silent }
+}
+
+/** Adds the name of the agent that has answered. Nobody can answer in the name of another agent. */
+function factsFrom(node: string, { services, pools, servers }: HostFacts): AgentFacts {
+  return {
+    services: services.map(service => ({ ...service, node })),
+    pools: pools.map(pool => ({ ...pool, balancer: node })),
+    servers: servers.map(server => ({ ...server, balancer: node })),
+  }
+}
+
+/** Returns the drains that this balancer has stored, with its own open requests. */
+function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
+  return (balancer?.drains.active() ?? []).map(record => {
+    const drained = servers.filter(({ pool, name, address }) =>
+      appliesTo(record, toNamedServer(pool, name, address)),
+    )
+    return {
+      server: record.server,
+      pool: record.pool,
+      reason: record.reason,
+      forced: record.forced,
+      by: record.by,
+      since: new Date(record.atMs).toISOString(),
+      takenBack: false,
+      sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
+      heldBack: record.forced
+        ? undefined
+        : drained.find(server => balancer?.drains.isSuspendedIn(server.pool))?.pool,
+      addresses: record.pool === undefined ? addressUseOf(addresses(), record.server) : undefined,
+      silent: [],
+    }
+  })
+}
+
+async function readDrains({ clock, drains }: Sources): Promise<readonly DrainReport[]> {
+  return (await withLimit(clock, drains())) ?? []
+}
+
+async function readAddresses(sources: Sources, searchTerm = ''): Promise<readonly AddressReport[]> {
+  const { serf, clock, balancer } = sources
+  if (balancer !== undefined) return sources.addresses()
+  const mayBeAboutOne = ipToBytes(searchTerm) !== undefined || balancersIn(serf).includes(searchTerm)
+  return (mayBeAboutOne && (await withLimit(clock, sources.askForAddresses()))) || []
+}
+
+async function readRecords({ clock, journal }: Sources, query: JournalQuery): Promise<HistoryRecord[]> {
+  const page = await withLimit(clock, journal.read({ ...query, limit: RECORDS_MAX }))
+  return (page?.records ?? []).map(record => ({ ...record, at: new Date(record.at).toISOString() }))
+}
+
+function memberFacts(
+  sources: Sources,
+  member: SerfMember,
+  records: readonly HistoryRecord[],
+  poolServers: readonly ServerStatus[],
+): MemberFacts {
+  const { serf, clock, balancer } = sources
+  const { name, ip, status, tags, goneAtMs } = member
+  const { endpoints, refused } = readEndpoints(tags, defaultPoolOf(sources))
+  const change = records.findLast(record => hasNewStatus(record, name, status))
+  const recordAgeMs = change && Math.max(0, clock.wallMs() - Date.parse(change.at))
+  const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
+  const problems = [...refused]
+  if (balancer !== undefined && endpoints.length > 0) {
+    if (isHostLocal(ip) && !isHostLocal(serf.local().ip))
+      problems.push(`other hosts cannot reach its address ${ip}; bind or advertise another one`)
+    if (!SERVER_NAME.test(name)) problems.push('its name cannot be a server name')
+  }
+  const isRival = (server: ServerStatus) =>
+    server.ip === ip && endpoints.some(({ port }) => port === server.port) && memberOf(server) !== name
+  const rival = status === 'alive' ? poolServers.find(isRival) : undefined
+  return {
+    name,
+    address: formatAddress(member),
+    status,
+    tags,
+    statusAgeMs,
+    failures: member.flaps ?? 0,
+    isUnstable: member.isHeld ?? false,
+    endpoints,
+    refused: problems,
+    rival: rival && { name: rival.name, endpoint: formatAddress(rival) },
+  }
+}
+
+function hasNewStatus(record: HistoryRecord, member: string, status: string): boolean {
+  if (record.kind !== 'member' || record.member !== member) return false
+  return record.after.status === status && record.before?.status !== status
+}
+
+function clusterFacts(sources: Sources): ClusterFacts {
+  const { serf, clock, hasJoinList } = sources
+  const members = serf.members()
+  const failed = members.filter(({ status }) => status === 'failed')
+  return {
+    alive: members.filter(({ status }) => status === 'alive').length,
+    failed: failed.map(({ name }) => name),
+    failedTogether: countFailedTogether(failed, clock.nowMs()),
+    left: members.filter(({ status }) => status === 'left').length,
+    balancers: balancersIn(serf),
+    ...(traefikAgentsIn(serf).length > 0 && { hasTraefik: true }),
+    isAlone: members.length <= 1 && hasJoinList,
+  }
+}
+
+/** Counts the largest group of members that failed within `TOGETHER_MS` of each other. */
+function countFailedTogether(failed: readonly SerfMember[], nowMs: number): number {
+  const isRecent = (ms: number) => ms > 0 && nowMs - ms < TOGETHER_AGE_MS_MAX
+  const times = failed.map(({ goneAtMs }) => goneAtMs).filter(isRecent)
+  const countFrom = (firstMs: number) =>
+    times.filter(ms => ms >= firstMs && ms - firstMs <= TOGETHER_MS).length
+  return Math.max(0, ...times.map(countFrom))
+}
+
+async function readBalancerFacts(
+  sources: Sources,
+  isQuick: boolean,
+): Promise<BalancerFacts | undefined> {
+  const { balancer, clock } = sources
+  // If the files had an error that is now corrected, `fileProblem` also ends the alert about it.
+  const readsFiles = !isQuick || sources.raised().some(raised => 'message' in raised)
+  const fileProblem = readsFiles ? await withLimit(clock, sources.fileProblem()) : undefined
+  if (balancer === undefined) return undefined
+  const { haproxy, reloads, problem, drifts, missingSettings, detections } = balancer.status()
+  return {
+    version: haproxy.version,
+    haproxy: haproxy.state,
+    pid: sources.services().find(({ owner }) => owner === 'balancer')?.pid,
+    reloads,
+    problem: fileProblem ?? (problem && toBalancerProblem(problem)),
+    drifts: drifts.map(({ atMs, ...drift }) => ({ ...drift, agoMs: clock.nowMs() - atMs })),
+    missingSettings,
+    detections,
+  }
+}
+
+/** Returns undefined if the work takes too long. */
+async function withLimit<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
+  const timeout = deferred<undefined>()
+  const timer = clock.after(READ_TIMEOUT_MS, () => timeout.resolve(undefined))
+  return Promise.race([work, timeout.promise]).finally(() => timer.cancel())
+}

@@ -1,0 +1,219 @@
+/** Formats the facts behind the alerts for the API. */
+import {
+  type AddressReport,
+  placesOf,
+  type ProbeFacts,
+  type WhyEvidence,
+  type WhyFact,
+} from '../../../cluster/api/index.ts'
+import { toOneLine } from '../../../base/tools/index.ts'
+import type { Detection } from '../../../balancer/pool/index.ts'
+import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import { addressBalancerText, addressRole } from '../../../balancer/vip/sentences.ts'
+import { addressesIn } from '../alerts/addresses.ts'
+import { fromRaised, sentenceOf } from '../alerts/alert.ts'
+import type {
+  BalancerFacts,
+  DrainFacts,
+  Facts,
+  MemberFacts,
+  ServerFacts,
+  ServiceFacts,
+} from '../alerts/facts.ts'
+import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
+import { toSentence } from '../alerts/to-sentence.ts'
+import { scaleReport } from './scale.ts'
+
+/** A longer list of servers, services or members shows only those with a problem. */
+const SHOW_ALL_MAX = 4
+const SHOWN_MAX = 40
+
+/** Returns one block of facts for each service, member, server, drain and detection that concerns the question. */
+export function evidenceOf(facts: Facts): WhyEvidence[] {
+  const { node, balancer, journalProblem, searchTerm } = facts
+  const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
+  const subjects = [...facts.members, ...facts.servers]
+  const isRelevant = (name: string) =>
+    isAboutNode ||
+    name === searchTerm ||
+    subjects.some(subject => subject.name === name || subject.address === name)
+  const services = selectShown(facts.services, service => service.state !== 'ready' || service.isFrozen)
+  const members = selectShown(
+    facts.members,
+    member => member.status !== 'alive' || member.isUnstable || member.refused.length > 0,
+  )
+  const servers = selectShown(
+    facts.servers,
+    server => server.state !== 'ready' || server.drift !== undefined || server.weight === 0,
+  )
+  const detections =
+    balancer?.detections.filter(({ server }) => server === undefined || isRelevant(server)) ?? []
+  const replicas = facts.isAboutService ? undefined : findReplicas(facts.scaled, searchTerm)
+  return [
+    ...(replicas === undefined ? [] : [replicaEvidence(node, replicas)]),
+    ...addressesIn(facts).map(address => addressEvidence(node, address)),
+    ...services.flatMap(serviceEvidence),
+    ...selectShown(
+      isAboutNode ? [] : (facts.containers ?? []),
+      ({ reason }) => reason !== undefined,
+    ).map(containerEvidence),
+    ...members.map(member => memberEvidence(facts, member)),
+    ...servers.flatMap(serverEvidence),
+    ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
+    ...detections.map(detection => detectionEvidence(node, detection)),
+    ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
+    ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
+    ...(journalProblem === undefined
+      ? []
+      : [block('balancer', 'journal', node, { problem: journalProblem })]),
+  ]
+}
+
+function selectShown<T>(all: readonly T[], hasProblem: (item: T) => boolean): readonly T[] {
+  return (all.length <= SHOW_ALL_MAX ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
+}
+
+function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
+  const { name, min, max, number, serving, starting, need, hosts } = scaleReport(replicas)
+  return block('replicas', name, node, {
+    min,
+    max,
+    number,
+    serving,
+    starting,
+    need,
+    hosts: placesOf(hosts),
+  })
+}
+
+function addressEvidence(node: string, address: AddressReport): WhyEvidence {
+  const { ip, active, movingTo } = address
+  const balancers = address.balancers.map(
+    balancer =>
+      `${balancer.name}: ${addressRole(address, balancer)}, ${addressBalancerText(address, balancer)}`,
+  )
+  return block('shared address', ip, node, { active, movingTo, balancers })
+}
+
+function containerEvidence({ container, routes, address }: ContainerSite): WhyEvidence {
+  const { name, host, project, service, image, health } = container
+  return block('container', name, host, { project, service, image, health, routes, address })
+}
+
+function serviceEvidence(service: ServiceFacts): WhyEvidence[] {
+  const { node, name, state, stateAgeMs, pid, restarts, reason, pool, port } = service
+  const process = block('process', name, node, {
+    state,
+    sinceMs: stateAgeMs,
+    pid,
+    restarts,
+    reason,
+    pool,
+    port,
+    frozen: service.isFrozen || undefined,
+    listens: service.listens?.map(String),
+    lastFailure: service.failure,
+    lastLines: service.lines ?? service.lastLine,
+  })
+  return [process, ...probeEvidence(name, node, service.probe)]
+}
+
+function memberEvidence({ node, raised }: Facts, member: MemberFacts): WhyEvidence {
+  const { name, status, statusAgeMs, address, refused, rival } = member
+  const hasOtherKey = raised.some(alert => alert.code === 'key-mismatch' && alert.member === name)
+  return block('gossip', name, node, {
+    status,
+    sinceMs: statusAgeMs,
+    address,
+    tags: Object.entries(member.tags).map(([key, value]) => `${key}=${value}`),
+    failures: member.failures || undefined,
+    held: member.isUnstable || undefined, // alive again, but counts as failed
+    refused,
+    rival: rival && `${rival.name} has ${rival.endpoint}`,
+    foreignKey: hasOtherKey || undefined,
+  })
+}
+
+function serverEvidence(server: ServerFacts): WhyEvidence[] {
+  const { address, state, reason, slot, status, weight, haproxyWeight, downs } = server
+  const { balancer, check, traffic, drift, statusAgeMs } = server
+  const name = `${server.pool}/${server.name}`
+  const haproxy = block('haproxy', name, balancer, {
+    address,
+    state,
+    reason,
+    slot,
+    status,
+    sinceMs: statusAgeMs,
+    weight,
+    haproxyWeight,
+    listedIn: server.source?.list,
+    timesDown: downs,
+    check: check?.status,
+    checkCode: check?.code,
+    checkTookMs: check?.tookMs,
+    checkWords: check?.words, // HAProxy's message
+    checksFailed: check?.failed,
+    changedByHand: drift && `${drift.outcome}, ${Math.round(drift.agoMs / 1000)} s ago`,
+  })
+  const trafficBlocks = traffic === undefined ? [] : [block('traffic', name, balancer, { ...traffic })]
+  return [haproxy, ...probeEvidence(name, balancer, server.probe), ...trafficBlocks]
+}
+
+function probeEvidence(about: string, seenBy: string, probe: ProbeFacts | undefined): WhyEvidence[] {
+  if (probe === undefined) return []
+  const { request, problem, code, body, tookMs } = probe
+  const answer = problem ?? (code === undefined ? 'good' : `answered ${code}`)
+  return [
+    block('readiness', about, seenBy, {
+      asked: request,
+      answer,
+      body: body && toOneLine(body),
+      tookMs,
+    }),
+  ]
+}
+
+function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
+  const { pool, by, since, reason, sessions, oldestMs, done, heldBack, silent } = drain
+  const forced = drain.forced || undefined
+  const facts = { pool, by, since, reason, forced, sessions, oldestMs, done, heldBack, silent }
+  return block('drain', drain.server, node, facts)
+}
+
+/** The fact `acts` says what outlier detection does. */
+function detectionEvidence(node: string, report: Detection): WhyEvidence {
+  const { detector, pool, server } = report
+  return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })
+}
+
+function balancerEvidence({ node, raised }: Facts, balancer: BalancerFacts): WhyEvidence {
+  const { version, haproxy, pid, reloads, problem, drifts, missingSettings } = balancer
+  return block('balancer', 'haproxy', node, {
+    version,
+    state: haproxy,
+    pid,
+    reloads,
+    problem: problem?.message,
+    generation: raised.find(alert => alert.code === 'rolled-back')?.generation,
+    changedByHand: drifts.map(drift => `${drift.what}: ${toSentence(drift)}`),
+    advice: missingSettings.map(toSentence),
+  })
+}
+
+function clusterEvidence(facts: Facts): WhyEvidence {
+  const { node, cluster, raised } = facts
+  const { alive, failed, left, balancers } = cluster
+  const alerts = raised.map(alert => sentenceOf(fromRaised(alert, facts)))
+  return block('ring', node, node, { alive, left, failed, balancers, alerts })
+}
+
+function block(
+  from: string,
+  about: string,
+  seenBy: string,
+  facts: Readonly<Record<string, WhyFact | undefined>>,
+): WhyEvidence {
+  const withValue = Object.entries(facts).filter(([, value]) => value !== undefined && value !== '')
+  return { from, about, seenBy, facts: Object.fromEntries(withValue) as Record<string, WhyFact> }
+}

@@ -1,0 +1,26 @@
+import type { FailureList } from '../../../cluster/api/index.ts'
+import { sumOf } from '../../../base/tools/index.ts'
+import type { Facts } from '../alerts/facts.ts'
+import { type AllFigures, failuresOf } from '../traffic/site-figures.ts'
+
+const POOLS_MAX = 4
+
+/**
+ * Picks the failed and the slow requests that concern a question: all of a site or pool, or those of one server.
+ * @returns one list for each pool with such requests
+ */
+export function failingRequests(all: AllFigures, facts: Facts): FailureList[] {
+  const { searchTerm = '', servers, titles, routes = [] } = facts
+  const titled = [...(titles ?? [])].flatMap(([pool, title]) => (title === searchTerm ? pool : []))
+  const wholePools = new Set([searchTerm, ...titled, ...routes.map(({ pool }) => pool)])
+  const lists = [...new Set([...wholePools, ...servers.map(({ pool }) => pool)])].flatMap(pool => {
+    const list = failuresOf({ ...all, query: { ...all.query, pool } })
+    if (wholePools.has(pool)) return list
+    const names = servers.filter(server => server.pool === pool).map(({ name }) => name)
+    const requests = list.requests.filter(
+      ({ server }) => server !== undefined && names.includes(server),
+    )
+    return { ...list, requests, failed: sumOf(requests, 'count'), others: 0, slow: undefined }
+  })
+  return lists.filter(({ failed, slow }) => failed > 0 || slow !== undefined).slice(0, POOLS_MAX)
+}

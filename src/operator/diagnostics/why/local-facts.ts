@@ -1,0 +1,285 @@
+/** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
+import { createHash } from 'node:crypto'
+import type { HostEnvironment, ProbeFacts } from '../../../cluster/api/index.ts'
+import { concurrenciesIn } from '../../../cluster/tags/index.ts'
+import {
+  formatAddress,
+  groupBy,
+  listeningPorts,
+  messageOf,
+  MusterError,
+  probe,
+  type ProbeTarget,
+  readProcess,
+} from '../../../base/tools/index.ts'
+import type { PoolSettings, ServerStatistics, ServerStatus } from '../../../balancer/haproxy/index.ts'
+import { checkReadiness, readinessOf, type ServiceStatus } from '../../../host/supervisor/index.ts'
+import type { AgentFacts, PoolFacts, ServerFacts, ServiceFacts } from '../alerts/facts.ts'
+import { RECENT_MS } from '../alerts/cases.ts'
+import type { Series } from '../../../balancer/metrics/index.ts'
+import { toSentence } from '../alerts/to-sentence.ts'
+import { findSites } from './site-search.ts'
+import type { Sources } from './sources.ts'
+import { matchesServer } from './search-term.ts'
+
+const PROBES_MAX = 8
+const VARIABLES_MAX = 500
+const NO_REQUESTS = { requests: 0, failed: 0 }
+const BODY_LENGTH_MAX = 200
+
+/** @param probeMs time limit for each probe; 0: no server is probed */
+export async function localFacts(
+  sources: Sources,
+  probeMs: number,
+  searchTerm?: string,
+): Promise<AgentFacts> {
+  const [services, servers] = await Promise.all([
+    serviceFacts(sources, probeMs, searchTerm),
+    serverFacts(sources, probeMs, searchTerm),
+  ])
+  return { services, servers, pools: poolFacts(sources) }
+}
+
+/** Returns the last failure of a service, unless the service has been ready for long since then. */
+export function recentFailureOf({ state, failure }: ServiceStatus, stateAgeMs: number) {
+  return state === 'ready' && stateAgeMs > RECENT_MS ? undefined : failure
+}
+
+/** Tells why a ready instance is being replaced, or why it has recently replaced another one. */
+export function replacementOf({ state, replaceCause, replaced }: ServiceStatus, stateAgeMs: number) {
+  if (state !== 'ready') return undefined
+  if (replaceCause !== undefined) return { code: 'being-replaced', cause: replaceCause } as const
+  if (replaced === undefined || stateAgeMs > RECENT_MS) return undefined
+  return { code: 'service-replaced', cause: replaced } as const
+}
+
+function serviceFacts(sources: Sources, probeMs: number, searchTerm?: string): Promise<ServiceFacts[]> {
+  const { name: node, ip } = sources.serf.local()
+  const matches = ({ name, endpoint, owner, spec }: ServiceStatus) => {
+    if (name === searchTerm) return true
+    // HAProxy and keepalived have alerts of their own.
+    if (owner === 'balancer' || owner === 'vip') return false
+    if (endpoint === undefined) return [undefined, node, spec.replicaOf].includes(searchTerm)
+    return matchesServer(searchTerm, { name: node, ip, ...endpoint })
+  }
+  const factsOf = async (service: ServiceStatus): Promise<ServiceFacts> => {
+    const { pid, reason, endpoint, lastLines } = service
+    const stateAgeMs = Math.max(0, sources.clock.wallMs() - service.since)
+    const failure = recentFailureOf(service, stateAgeMs)
+    const replacement = replacementOf(service, stateAgeMs)
+    return {
+      node,
+      name: service.name,
+      state: service.state,
+      restarts: service.restarts,
+      pid,
+      lines: failure?.lines ?? lastLines,
+      lastLine: failure === undefined ? lastLines.findLast(line => line.trim() !== '') : undefined,
+      failure:
+        failure === undefined || failure.reason === reason ? undefined : toSentence(failure.reason),
+      failureCode: failure?.reason.code,
+      errorLine: failure?.reason.line,
+      replacement: replacement && toSentence(replacement),
+      tooLarge: service.tooLarge && toSentence({ code: 'service-too-large', ...service.tooLarge }),
+      pool: endpoint?.pool,
+      port: endpoint?.port,
+      reason: reason && toSentence(reason),
+      stateAgeMs,
+      // State `T`: stopped by a signal. State `t`: stopped by a debugger.
+      isFrozen: pid !== undefined && /t/i.test(readProcess(pid)?.state ?? ''),
+      listens: pid === undefined ? undefined : listeningPorts(pid),
+      probe:
+        pid === undefined
+          ? undefined
+          : await probeServer(sources, readinessOf(service.spec), probeMs, checkReadiness),
+    }
+  }
+  return Promise.all(sources.services().filter(matches).map(factsOf))
+}
+
+async function serverFacts(
+  sources: Sources,
+  probeMs: number,
+  searchTerm?: string,
+): Promise<ServerFacts[]> {
+  const { balancer, serf, clock } = sources
+  if (balancer === undefined) return []
+  const { pools, drifts } = balancer.status()
+  const node = serf.local().name
+  const statistics = await readStatistics(sources)
+  const byName = groupBy(statistics, row => row.server)
+  const byAddress = groupBy(statistics, row => row.address)
+  const sites = searchTerm === undefined ? undefined : findSites(sources, searchTerm)
+  const isOfSite = (server: PoolServer) =>
+    sites?.routes.some(({ pool }) => pool === server.pool) ||
+    sites?.containers.some(
+      ({ pool, address }) => pool === server.pool && address === formatAddress(server),
+    )
+  const servers = pools
+    .flatMap(pool => pool.servers.map(server => ({ pool: pool.name, ...server })))
+    .filter(server => matchesServer(searchTerm, server) || isOfSite(server))
+  // If there are too many servers, only those out of traffic are probed.
+  const candidates =
+    servers.length <= PROBES_MAX ? servers : servers.filter(({ state }) => state !== 'ready')
+  const probed = new Set(candidates.slice(0, PROBES_MAX))
+  const factsOf = async (server: PoolServer): Promise<ServerFacts> => {
+    const { pool, name, reason, weight } = server
+    const series = balancer.metrics.ofServer(pool, formatAddress(server))
+    const drift = drifts.findLast(drift => drift.server === `${pool}/${name}`)
+    const target = probed.has(server) ? checkTarget(balancer.settings().pools[pool], server) : undefined
+    return {
+      balancer: node, // first, because V8 would give each object that begins with a spread a class of its own
+      ...server,
+      address: formatAddress(server),
+      reason: toSentence(reason),
+      why: reason.code,
+      haproxyWeight: weight, // replaced in the next line if HAProxy has the server
+      ...statisticsFor(byName, byAddress, server, series),
+      recent: series?.recentRequests(clock.nowMs()) ?? NO_REQUESTS,
+      drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
+      probe: target && (await probeServer(sources, target, probeMs)),
+    }
+  }
+  return Promise.all(servers.map(factsOf))
+}
+
+function poolFacts({ balancer, serf }: Sources): PoolFacts[] {
+  if (balancer === undefined) return []
+  const settings = balancer.settings().pools
+  const concurrencies = concurrenciesIn(serf.members())
+  const backups = new Set(balancer.metrics.backups().map(({ pool, name }) => `${pool}/${name}`))
+  const withoutBackups = <T extends { readonly name: string }>(pool: string, servers: readonly T[]) =>
+    servers.filter(({ name }) => !backups.has(`${pool}/${name}`))
+  return balancer
+    .status()
+    .pools.map(({ name, servers, staticServers, holdMs, isStarting, expects, isDisabled }) => ({
+      balancer: serf.local().name,
+      name,
+      ready: [...servers, ...withoutBackups(name, staticServers)].filter(
+        ({ state }) => state === 'ready',
+      ).length,
+      servers: servers.length + withoutBackups(name, staticServers).length,
+      minServers: settings[name]?.min_servers ?? 1,
+      holdMs: holdMs === 0 || isStarting === true ? undefined : holdMs,
+      backup: balancer.metrics.backups().find(({ pool, isUp }) => pool === name && isUp)?.name,
+      expects,
+      hasLimit: concurrencies.has(name) || Boolean(settings[name]?.max_connections),
+      isDisabled: (isDisabled && servers.length === 0) || undefined,
+    }))
+}
+
+async function readStatistics({ balancer, log }: Sources): Promise<readonly ServerStatistics[]> {
+  try {
+    return (await balancer?.serverStatistics()) ?? []
+  } catch (failure) {
+    if (!(failure instanceof MusterError)) throw failure
+    log.debug({ reason: messageOf(failure) }, 'cannot ask HAProxy for its servers')
+    return []
+  }
+}
+
+type PoolServer = ServerStatus & { readonly pool: string }
+
+type Rows = ReadonlyMap<string | undefined, readonly ServerStatistics[]>
+
+function statisticsFor(
+  byName: Rows,
+  byAddress: Rows,
+  server: PoolServer,
+  series: Series | undefined,
+): Partial<ServerFacts> {
+  const address = formatAddress(server)
+  // A free slot in HAProxy keeps its last address, so the slot's name must match too.
+  const rows =
+    server.slot === undefined
+      ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
+      : (byName.get(server.slot) ?? []).filter(row => row.address === address)
+  // If a user's template names the backend differently, search all backends.
+  const found = rows.find(row => row.backend === server.pool) ?? rows[0]
+  if (found === undefined) return {}
+  const { status, weight, check, statusAgeMs, traffic } = found
+  // A pool has a second backend with the same servers, for requests that are unsafe to repeat.
+  const unsafe = byName.get(found.server)?.find(row => row.backend === `${found.backend}.unsafe`)
+  const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
+  // HAProxy's own counters include the errors of versions that are gone, and a reload resets them.
+  const { requests = 0, errors = 0, connectErrors = 0, broken = 0 } = series?.totals ?? {}
+  const counts = { requests, errors5xx: errors, connectErrors, responseErrors: broken }
+  return { status, haproxyWeight: weight, check, statusAgeMs, traffic: { ...total, ...counts } }
+}
+
+type Traffic = ServerStatistics['traffic']
+
+function addTraffic(a: Traffic, b: Traffic): Traffic {
+  const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)
+  return {
+    ...a,
+    sessions: a.sessions + b.sessions,
+    queued: a.queued + b.queued,
+    perSecond: a.perSecond + b.perSecond,
+    retries: a.retries + b.retries,
+    redispatches: a.redispatches + b.redispatches,
+    quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),
+    responseMs: Math.max(a.responseMs, b.responseMs),
+    totalMs: Math.max(a.totalMs, b.totalMs),
+  }
+}
+
+/** `acceptsAnyStatus` is true if the check has an `expect`, which only HAProxy evaluates. */
+type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
+
+/** Returns a probe like HAProxy's check, unless that needs TLS or the PROXY protocol. */
+function checkTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
+  if (pool === undefined || pool.server_tls !== null || pool.send_proxy !== null) return undefined
+  const { http, host, expect, port } = pool.check
+  const address = { ip: server.ip, port: port ?? server.port }
+  if (http === null) return { kind: 'tcp', ...address }
+  const hostField = host === null ? {} : { host }
+  return { kind: 'http', ...address, path: http, ...hostField, acceptsAnyStatus: expect !== null }
+}
+
+async function probeServer(
+  { clock }: Sources,
+  target: Target | undefined,
+  timeoutMs: number,
+  check = probe,
+): Promise<ProbeFacts | undefined> {
+  if (target === undefined || timeoutMs === 0) return undefined
+  const startedMs = clock.nowMs()
+  const { failure, problem, code, body } = await check(target, {
+    timeoutMs,
+    clock,
+    bodyCharsMax: BODY_LENGTH_MAX,
+  })
+  const hasPassed = failure === undefined || (failure === 'status' && target.acceptsAnyStatus === true)
+  return {
+    request: target.kind === 'tcp' ? `connecting to ${target.ip}:${target.port}` : `GET ${target.path}`,
+    ...(code !== undefined && { code }),
+    ...(body !== undefined && { body }),
+    tookMs: Math.round(clock.nowMs() - startedMs),
+    ...(hasPassed ? {} : { failure, problem }),
+  }
+}
+
+/** Returns the variables of each service that is ready. Of replicas, one counts. */
+export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
+  const { name: node, ip } = serf.local()
+  const ready = services().filter(
+    ({ owner, state }) => state === 'ready' && owner !== 'balancer' && owner !== 'vip',
+  )
+  const specs = new Map(ready.map(({ name, spec }) => [spec.replicaOf ?? name, spec]))
+  return [...specs].map(([service, spec]) => {
+    const fromFiles = (spec.envFiles ?? []).flatMap(({ variables }) => Object.entries(variables))
+    const all = [...new Map([...fromFiles, ...Object.entries(spec.env)])].slice(0, VARIABLES_MAX)
+    return {
+      service,
+      variables: all.map(([name, value]) => ({ name, digest: digestOf(String(value), [node, ip]) })),
+    }
+  })
+}
+
+/** A value with the host's own name or address is meant to differ. So these words do not count. */
+function digestOf(value: string, ownWords: readonly string[]): string {
+  const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')
+  const general = value.replaceAll(new RegExp(`(?<![a-z\\d])(?:${words})(?![a-z\\d])`, 'gi'), '')
+  return createHash('sha256').update(general).digest('hex').slice(0, 4)
+}

@@ -1,0 +1,84 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../../lab/simulator/index.ts'
+import { SERVICE } from '../../../../test/support/sample-facts.ts'
+import type { HostFacts } from '../../../cluster/api/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { OtherAgents } from './other-agents.ts'
+
+const WELL: HostFacts = {
+  services: [SERVICE],
+  environments: [],
+  sinks: [],
+  alerts: [],
+  pools: [],
+  servers: [],
+}
+
+/** @param answerOf returns undefined for a member that does not answer */
+function ringOf(size: number, tags: Record<string, string>, answerOf: () => HostFacts | undefined) {
+  const clock = new VirtualClock()
+  const members = Array.from(
+    { length: size },
+    (_, index) => ({ name: `m${index}`, status: 'alive', tags }) as SerfMember,
+  )
+  const asked: string[] = []
+  const askEach = async (
+    names: string[],
+    _: string,
+    __: object,
+    options: { onAnswer(name: string, facts: HostFacts): void },
+  ) => {
+    asked.push(...names)
+    const answer = answerOf()
+    if (answer !== undefined) for (const name of names) options.onAnswer(name, answer)
+    return { answers: new Map(), failures: new Map() }
+  }
+  const serf = { local: () => ({ name: 'lb' }) as SerfMember, members: () => members }
+  const others = new OtherAgents({
+    serf,
+    clock,
+    peers: { canAsk: () => true, askEach: askEach as never },
+  })
+  /** @returns how often an answer was news */
+  const stay = async (seconds: number) => {
+    let news = 0
+    for (let i = 0; i < seconds; i++) {
+      clock.advance(1_000)
+      news += Number(await others.askDue(new Set(), 10_000))
+    }
+    return news
+  }
+  return { others, asked, stay }
+}
+
+test('a quiet ring of 200 members costs two questions a second, and no new report', async () => {
+  const { asked, stay } = ringOf(200, { 'pool.web': '3000' }, () => WELL)
+  await stay(20)
+  asked.length = 0
+  expect(await stay(300)).toBe(0)
+  expect(asked).toHaveLength(600)
+})
+
+test('the crash of a worker is found, although its host has no tag that changes', async () => {
+  let answer = WELL
+  const { others, stay } = ringOf(6, {}, () => answer)
+  await stay(10)
+  answer = { ...WELL, services: [{ ...SERVICE, pool: undefined, state: 'backoff' }] }
+  expect(await stay(5)).toBeGreaterThan(0)
+  expect(others.lastAnswers().get('m5')?.services).toMatchObject([{ state: 'backoff' }])
+})
+
+test('a plain Serf member is asked less and less often', async () => {
+  const { asked, stay } = ringOf(1, { role: 'backend' }, () => undefined)
+  await stay(3_600)
+  expect(asked.length).toBeLessThan(20)
+})
+
+test('an old answer does not call a service ready that the tags have withdrawn', async () => {
+  const tags = { 'pool.web': '3000' }
+  const { others, stay } = ringOf(1, tags, () => WELL)
+  await stay(1)
+  expect(others.lastAnswers().get('m0')?.services).toHaveLength(1)
+  tags['pool.web'] = ''
+  expect(others.lastAnswers().get('m0')?.services).toEqual([])
+})

@@ -1,0 +1,193 @@
+import type { HostFacts, HostServiceFacts } from '../../../cluster/api/index.ts'
+import { backoffMs, type Clock } from '../../../base/tools/index.ts'
+import type { Peers } from '../../../cluster/peers/index.ts'
+import { poolsIn, sharesIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
+import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
+import { unreadyPool } from '../alerts/cases.ts'
+import { isWell } from '../alerts/facts.ts'
+
+interface OtherAgentsDeps {
+  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
+  readonly clock: Clock
+}
+
+/** The time limit is short, because a person may wait. */
+const TIMEOUT_MS = 2_000
+/** So many agents are asked in one round. */
+const ASKED_MAX = 16
+/** Agents that are well are asked in turn: each after 5 s, but together at most two a second. */
+const WELL_AGE_MS = { min: 5_000, perMember: 500 }
+/** A member that has never answered may be a plain Serf agent. */
+const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
+
+interface Known {
+  /** The state of the member at the last question, as `askDue` writes it. */
+  readonly state: string
+  readonly askedAtMs: number
+  /** The number of questions so far. */
+  readonly questions: number
+  /** The last answer. It stays if the agent does not answer again. */
+  readonly answer?: { readonly facts: HostFacts; readonly atMs: number } | undefined
+}
+
+/** Keeps the last facts of each other agent. The summary cannot wait for a question, and all views must have the same facts. */
+export class OtherAgents {
+  readonly #deps: OtherAgentsDeps
+  readonly #known = new Map<string, Known>()
+
+  constructor(deps: OtherAgentsDeps) {
+    this.#deps = deps
+  }
+
+  /** True if there are other members, and this agent lacks the ring key to ask them. */
+  get needsKey(): boolean {
+    return !this.#deps.peers.canAsk('GET /v1/facts') && this.#members().length > 0
+  }
+
+  /** Returns the last answers of the members that are alive. */
+  lastAnswers(): Map<string, HostFacts> {
+    const nowMs = this.#deps.clock.nowMs()
+    const members = new Map(this.#members().map(member => [member.name, member]))
+    const answers = new Map<string, HostFacts>()
+    for (const [name, { answer }] of this.#known) {
+      const member = members.get(name)
+      if (member === undefined) this.#known.delete(name)
+      else if (answer !== undefined)
+        answers.set(name, asOfNow(answer.facts, nowMs - answer.atMs, member))
+    }
+    return answers
+  }
+
+  /**
+   * Asks for the facts about a search term, with probes. Never throws.
+   * @returns `silent`: the nodes that have not answered. Empty without a ring key
+   */
+  async askAbout(nodes: readonly string[], what: string) {
+    const { peers } = this.#deps
+    const asked = peers.canAsk('GET /v1/facts') ? nodes.slice(0, ASKED_MAX) : []
+    const { answers, failures } = await peers.askEach(
+      asked,
+      'GET /v1/facts',
+      { what, probe: true },
+      { timeoutMs: TIMEOUT_MS },
+    )
+    return { answers, silent: [...failures.keys()] }
+  }
+
+  /** Asks the members that need it most, with probes. @returns those that should have answered, and have not */
+  async askAll(): Promise<string[]> {
+    const likely = this.#members().filter(member => runsServices(member) || this.#mayAnswer(member))
+    const silent = await this.#ask(likely, true)
+    return silent.filter(runsServices).map(({ name }) => name)
+  }
+
+  /** Asks each member with an unready service why the service is not ready. */
+  async askUnready(): Promise<void> {
+    await this.#ask(
+      this.#members().filter(member => unreadyPool({ member }) !== undefined),
+      false,
+    )
+  }
+
+  /**
+   * Asks the members that have changed, and those whose answer is too old. Call it each second.
+   * @param down members with a server that fails its checks
+   * @param unwellAgeMs a member that is not well is asked again after this time
+   * @returns true if an answer can change the alerts
+   */
+  async askDue(down: ReadonlySet<string>, unwellAgeMs: number): Promise<boolean> {
+    const nowMs = this.#deps.clock.nowMs()
+    const members = this.#members()
+    const wellAgeMs = Math.max(WELL_AGE_MS.min, members.length * WELL_AGE_MS.perMember)
+    const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
+    const hasChanged = (member: SerfMember) => this.#known.get(member.name)?.state !== stateOf(member)
+    const isUnwell = (member: SerfMember) => down.has(member.name) || this.#isUnwell(member)
+    const due = members.filter(member => {
+      const known = this.#known.get(member.name)
+      if (known === undefined || hasChanged(member)) return true
+      // A service without a pool can crash without any change of tags.
+      const ageMsMax = isUnwell(member) ? Math.min(unwellAgeMs, wellAgeMs) : wellAgeMs
+      const pauseMs =
+        known.answer === undefined && !runsServices(member)
+          ? backoffMs(UNANSWERED_BACKOFF, known.questions)
+          : ageMsMax
+      return nowMs - known.askedAtMs >= pauseMs
+    })
+    const wasNotable = due.some(member => hasChanged(member) || isUnwell(member))
+    await this.#ask(due, false, stateOf)
+    return wasNotable || due.some(isUnwell)
+  }
+
+  /** Members that are not well are asked first, then those with the oldest answers. @returns the silent ones */
+  async #ask(
+    members: readonly SerfMember[],
+    probe: boolean,
+    stateOf?: (member: SerfMember) => string,
+  ): Promise<SerfMember[]> {
+    const { peers, clock } = this.#deps
+    const askedAtMs = clock.nowMs()
+    const lastMsOf = ({ name }: SerfMember) => this.#known.get(name)?.askedAtMs ?? 0
+    const asked = members
+      .toSorted(
+        (a, b) => Number(this.#isUnwell(b)) - Number(this.#isUnwell(a)) || lastMsOf(a) - lastMsOf(b),
+      )
+      .slice(0, ASKED_MAX)
+    // Until the answer comes, the last one counts, and the member is not asked a second time.
+    for (const member of asked) {
+      const { state = '', questions = 0, answer } = this.#known.get(member.name) ?? {}
+      this.#known.set(member.name, {
+        state: stateOf?.(member) ?? state,
+        askedAtMs,
+        questions: questions + 1,
+        answer,
+      })
+    }
+    if (asked.length === 0 || !peers.canAsk('GET /v1/facts')) return []
+    const onAnswer = (name: string, facts: HostFacts) => {
+      const known = this.#known.get(name)
+      if (known !== undefined && askedAtMs >= (known.answer?.atMs ?? 0))
+        this.#known.set(name, { ...known, answer: { facts, atMs: askedAtMs } })
+    }
+    const names = asked.map(({ name }) => name)
+    const { failures } = await peers.askEach(
+      names,
+      'GET /v1/facts',
+      { probe },
+      { timeoutMs: TIMEOUT_MS, onAnswer },
+    )
+    return asked.filter(({ name }) => failures.has(name))
+  }
+
+  #isUnwell(member: SerfMember): boolean {
+    const { services = [], alerts = [] } = this.#known.get(member.name)?.answer?.facts ?? {}
+    const isBad = (service: HostServiceFacts) => !isWell(service) && service.state !== 'ended'
+    return alerts.length > 0 || services.some(isBad) || unreadyPool({ member }) !== undefined
+  }
+
+  /** False for a member that has been asked, and has never answered. */
+  #mayAnswer({ name }: SerfMember): boolean {
+    const known = this.#known.get(name)
+    return known === undefined || known.answer !== undefined
+  }
+
+  #members(): SerfMember[] {
+    const { serf } = this.#deps
+    const self = serf.local().name
+    return serf.members().filter(({ name, status }) => name !== self && status === 'alive')
+  }
+}
+
+/** A member without a tag such as `pool.web` or `scale.web` serves no pool, or does not run Muster. */
+export function runsServices({ status, tags }: SerfMember): boolean {
+  return status === 'alive' && (poolsIn(tags).length > 0 || sharesIn(tags).size > 0)
+}
+
+/** Tags are newer than an answer. So a service is left out if the answer calls it ready, and the tags do not. */
+function asOfNow(facts: HostFacts, ageMs: number, { tags }: SerfMember): HostFacts {
+  const unready = unreadyPoolsIn(tags)
+  const services = facts.services
+    .filter(({ state, pool = '' }) => state !== 'ready' || !unready.includes(pool))
+    .map(service => ({ ...service, stateAgeMs: service.stateAgeMs + ageMs }))
+  return { ...facts, services }
+}

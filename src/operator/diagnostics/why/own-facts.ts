@@ -1,0 +1,55 @@
+/** Answers `GET /v1/facts`, with which another agent asks for the facts of this host. */
+import type { Handlers, SharedAlert } from '../../../cluster/api/index.ts'
+import { fromRaised } from '../alerts/alert.ts'
+import { isWell } from '../alerts/facts.ts'
+import { toShared } from '../alerts/groups.ts'
+import { collectFacts } from './collect.ts'
+import { environmentsOf, localFacts } from './local-facts.ts'
+import type { Sources } from './sources.ts'
+
+/** The time limit for the probes that an agent makes before it answers. */
+const PROBE_MS = 600
+/** Only so many answers probe at the same time. */
+const PROBING_MAX = 4
+/** The limits of the schema `HostFacts`. */
+const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
+/** An agent tells at most so many errors to another one. */
+export const SHARED_ALERTS_MAX = 100
+
+export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
+  let probing = 0
+  return async ({ what, probe }) => {
+    const mayProbe = probe === true && probing < PROBING_MAX
+    if (mayProbe) probing++
+    // A balancer tells its servers only if the question names some.
+    const asked = what === undefined ? { ...sources, balancer: undefined } : sources
+    const { services, servers, pools } = await localFacts(asked, mayProbe ? PROBE_MS : 0, what).finally(
+      () => {
+        if (mayProbe) probing--
+      },
+    )
+    return {
+      services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
+        ...service,
+        lines: undefined,
+      })),
+      servers: wellLast(servers, ({ state }) => state === 'ready', LISTED_MAX.servers),
+      pools: pools.slice(0, LISTED_MAX.pools),
+      environments: environmentsOf(sources).slice(0, LISTED_MAX.services),
+      sinks: sources.ownSinks(),
+      alerts: sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : [],
+    }
+  }
+}
+
+async function raisedErrors(sources: Sources): Promise<SharedAlert[]> {
+  const facts = await collectFacts(sources, undefined, { isQuick: true })
+  const errors = facts.raised
+    .map(raised => fromRaised(raised, facts))
+    .filter(({ level }) => level === 'error')
+  return errors.slice(0, SHARED_ALERTS_MAX).map(alert => toShared(alert, false))
+}
+
+function wellLast<T>(all: readonly T[], isGood: (item: T) => boolean, countMax: number): T[] {
+  return all.toSorted((a, b) => Number(isGood(a)) - Number(isGood(b))).slice(0, countMax)
+}

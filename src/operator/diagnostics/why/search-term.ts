@@ -1,0 +1,35 @@
+/** Finds the servers and members that match a search term. */
+import { formatAddress } from '../../../base/tools/index.ts'
+import {
+  matchesName,
+  type NamedServer,
+  resolveServer,
+  toNamedServer,
+} from '../../../balancer/pool/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import { poolsIn, readEndpoints, sharesIn } from '../../../cluster/tags/index.ts'
+
+/** True if the search term means the server or its pool. An undefined term means all servers. */
+export function matchesServer(searchTerm: string | undefined, server: NamedServer): boolean {
+  return searchTerm === undefined || searchTerm === server.pool || matchesName(searchTerm, server)
+}
+
+/** True if the search term means the member, or one of its servers or pools. @param defaultPool the pool of plain Serf members */
+export function matchesMember(searchTerm: string, member: SerfMember, defaultPool: string): boolean {
+  const { name, ip, tags } = member
+  if ([name, ip, formatAddress(member)].includes(searchTerm)) return true
+  // A member without a ready service has no endpoints, but keeps the tag of its pool.
+  const pool = searchTerm.replace(`/${name}`, '') // from `POOL` or `POOL/MEMBER`
+  if (poolsIn(tags).includes(pool) || sharesIn(tags).has(searchTerm)) return true
+  const { endpoints } = readEndpoints(tags, defaultPool)
+  return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
+}
+
+/** Converts a search term to the name that the journal uses for one of these servers. */
+export function nameInJournal(
+  searchTerm: string,
+  servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],
+): string {
+  const namedServers = servers.map(({ pool, name, address }) => toNamedServer(pool, name, address))
+  return resolveServer(searchTerm, namedServers).server
+}

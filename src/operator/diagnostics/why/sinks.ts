@@ -1,0 +1,158 @@
+/** Shows how the sinks of `log.ship` are doing: those of this host, and on a balancer those of all hosts. */
+import type { HostFacts, SinkReport } from '../../../cluster/api/index.ts'
+import {
+  type Clock,
+  formatAge,
+  formatBytes,
+  formatCount,
+  groupBy,
+  say,
+  sumOf,
+} from '../../../base/tools/index.ts'
+import type { SinkStatus } from '../../../host/logs/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import type { SinkAlert } from '../alerts/types/sinks.ts'
+import type { OtherAgents } from './other-agents.ts'
+
+interface Deps {
+  readonly serf: Pick<Engine, 'local'>
+  /** The last answers of other agents. Only a balancer asks them. */
+  readonly others: Pick<OtherAgents, 'lastAnswers'>
+  readonly clock: Clock
+  /** Returns the sinks of this host. */
+  readonly own: () => readonly SinkStatus[]
+}
+
+/** Other hosts do not tell their targets. */
+type ToldStatus = HostFacts['sinks'][number]
+type HostSink = ToldStatus & { readonly host: string; readonly target?: string }
+
+/** A sink that restarts is no alarm. */
+const FAILING_MS_MIN = 30_000
+/** A sink that has never taken a line probably has a wrong setting, and somebody waits to hear that. */
+const FIRST_FAILING_MS_MIN = 3_000
+const BEHIND_MS_MIN = 60_000
+/** Lost and rejected lines are an alert for this long. Their counts stay in `status`. */
+const LOSS_WARNING_MS = 3_600_000
+
+export class SinkWatch {
+  readonly #deps: Deps
+  /** For each sink of this host: its lost bytes plus its other gaps, and when that sum was last seen to grow. */
+  readonly #losses = new Map<string, { readonly sum: number; readonly atMs: number }>()
+
+  constructor(deps: Deps) {
+    this.#deps = deps
+  }
+
+  /** Returns the sinks of this host for other agents. */
+  told(): ToldStatus[] {
+    return this.#own().map(sink => ({ ...sink, target: undefined }))
+  }
+
+  /** Returns the sinks of this host first. */
+  reports(): SinkReport[] {
+    return this.#all().map(sink => ({
+      ...sink,
+      needsLook: alertsOf([sink]).length > 0,
+      note: noteOf(sink),
+    }))
+  }
+
+  /** Returns one alert for all hosts that have the same trouble with a sink. */
+  alerts(): SinkAlert[] {
+    return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(alertsOf)
+  }
+
+  #all(): HostSink[] {
+    const { serf, others } = this.#deps
+    const sinks = this.#own()
+    if (sinks.length === 0) return []
+    const host = serf.local().name
+    return [
+      // The query of a URL can have a key.
+      ...sinks.map(sink => ({ ...sink, host, target: sink.target.replace(/\?.*/, '') })),
+      ...[...others.lastAnswers()]
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+        .flatMap(([name, heard]) => heard.sinks.map(sink => ({ ...sink, host: name }))),
+    ]
+  }
+
+  #own(): (SinkStatus & ToldStatus)[] {
+    const nowMs = Math.round(this.#deps.clock.nowMs())
+    return this.#deps.own().map(status => {
+      const { sink, lostBytes, gapsWithoutSize = 0 } = status
+      const sum = lostBytes + gapsWithoutSize
+      if (sum === 0) this.#losses.delete(sink)
+      else if (sum !== this.#losses.get(sink)?.sum) this.#losses.set(sink, { sum, atMs: nowMs })
+      const loss = this.#losses.get(sink)
+      return { ...status, lostAgoMs: loss && nowMs - loss.atMs }
+    })
+  }
+}
+
+/** @param hosts the same sink on several hosts. An alert has the words of the first one with that trouble */
+function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
+  const alerts: SinkAlert[] = []
+  const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkAlert) => {
+    const all = hosts.filter(has)
+    const [first] = all
+    if (first !== undefined)
+      alerts.push(make({ first, all, about: { sink: first.sink, hosts: all.map(({ host }) => host) } }))
+  }
+  add(isFailing, ({ first: { failure }, about }) => ({ code: 'sink-fails', ...about, ...failure }))
+  add(
+    sink => sink.behindMs >= BEHIND_MS_MIN && !isFailing(sink),
+    ({ all, about }) => ({
+      code: 'sink-behind',
+      ...about,
+      behindMs: Math.max(...all.map(({ behindMs }) => behindMs)),
+      bytes: sumOf(all, 'behindBytes'),
+    }),
+  )
+  add(
+    ({ lostAgoMs }) => lostAgoMs !== undefined && lostAgoMs < LOSS_WARNING_MS,
+    ({ all, about }) => ({ code: 'sink-lost', ...about, bytes: sumOf(all, 'lostBytes') }),
+  )
+  add(
+    ({ rejected }) => rejected !== undefined && rejected.agoMs < LOSS_WARNING_MS,
+    ({ first, all, about }) => ({
+      code: 'sink-rejects',
+      ...about,
+      records: all.reduce((sum, { rejected }) => sum + (rejected?.records ?? 0), 0),
+      problem: first.rejected?.reason,
+    }),
+  )
+  return alerts
+}
+
+interface Found {
+  readonly first: HostSink
+  readonly all: readonly HostSink[]
+  readonly about: Pick<SinkAlert, 'sink' | 'hosts'>
+}
+
+function isFailing({ failure, shippedRecords }: ToldStatus): boolean {
+  const msMin = shippedRecords === 0 ? FIRST_FAILING_MS_MIN : FAILING_MS_MIN
+  return failure !== undefined && failure.forMs >= msMin
+}
+
+/** Returns for example `5 s behind (12 KiB); has failed for 5 s: no answer`. */
+function noteOf({
+  behindBytes,
+  behindMs,
+  lostBytes,
+  lostAgoMs,
+  rejected,
+  failure,
+}: ToldStatus): string {
+  const isCurrent = behindBytes === 0 || (behindMs < 1_000 && failure === undefined)
+  return [
+    isCurrent ? 'up to date' : `${formatAge(behindMs)} behind (${formatBytes(behindBytes)})`,
+    lostBytes > 0 && `${formatBytes(lostBytes)} lost`,
+    lostBytes === 0 && lostAgoMs !== undefined && 'lines may be lost',
+    rejected && `${formatCount(rejected.records, 'record')} rejected`,
+    failure && say`has failed for ${formatAge(failure.forMs)}: ${failure.problem}`,
+  ]
+    .filter(Boolean)
+    .join('; ')
+}

@@ -1,0 +1,79 @@
+import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
+import type {
+  AddressReport,
+  DrainReport,
+  HostFacts,
+  ReportProvider,
+  SinkReport,
+} from '../../../cluster/api/index.ts'
+import type { Clock, Log } from '../../../base/tools/index.ts'
+import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
+import type { Journal } from '../../../base/journal/index.ts'
+import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { Overview } from '../../../replicas/autoscaler/index.ts'
+import type { Engine } from '../../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../../host/supervisor/index.ts'
+import type { BalancerDrains } from '../../../balancer/drain/index.ts'
+import type {
+  Balancer,
+  BalancerSettings,
+  BalancerStatus,
+  ServerStatistics,
+} from '../../../balancer/haproxy/index.ts'
+import type { Metrics } from '../../../balancer/metrics/index.ts'
+import type { AddressStatus } from '../../../balancer/vip/index.ts'
+import type { RaisedAlert, ReportedAlert } from '../alerts/facts.ts'
+import type { OtherAgents } from './other-agents.ts'
+
+/** The facts that the balancer of this node provides. */
+export interface BalancerSource {
+  readonly balancer: Pick<Balancer, 'countWaiting' | 'onReceipt'>
+  readonly metrics: Metrics
+  readonly drains: BalancerDrains
+  providers(): readonly ReportProvider[]
+  status(): BalancerStatus
+  settings(): BalancerSettings
+  /** The names for people of the pools that labels have made. */
+  titles(): ReadonlyMap<string, string>
+  /** The default pools that answer 404, because they have never been used. */
+  unusedPools(): readonly string[]
+  /** @throws RuntimeSocketError */
+  serverStatistics(): Promise<readonly ServerStatistics[]>
+}
+
+/** The parts of this agent that provide facts. */
+export interface Sources {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly others: OtherAgents
+  readonly overview: Pick<Overview, 'known' | 'ask'>
+  readonly hasJoinList: boolean
+  readonly journal: Pick<Journal, 'read' | 'problem'>
+  readonly services: () => readonly ServiceStatus[]
+  /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
+  readonly containers: () => readonly ContainerSite[]
+  /** The alerts that the parts of this agent raise. */
+  readonly raised: () => RaisedAlert[]
+  /** The errors of the other balancers. Empty if this node is not a balancer. */
+  readonly reported: () => readonly ReportedAlert[]
+  /** Returns the wall clock time since which an error has fired. Only a balancer knows it. */
+  readonly sinceOf: (id: string) => number | undefined
+  readonly certificates: () => readonly CertificateMessage[]
+  readonly drains: () => Promise<readonly DrainReport[]>
+  /** Empty without `log.ship`. */
+  readonly sinks: () => readonly SinkReport[]
+  readonly ownSinks: () => HostFacts['sinks']
+  /** The shared addresses. Empty if this node is not a balancer. */
+  readonly addresses: () => readonly AddressStatus[]
+  /** Asks the balancers for the shared addresses. Empty if none answers. */
+  readonly askForAddresses: () => Promise<readonly AddressReport[]>
+  /** Undefined if this node is not a balancer. */
+  readonly balancer: BalancerSource | undefined
+  /** Returns the error in the configuration files that prevents applying them, if any. */
+  readonly fileProblem: () => Promise<BalancerProblem | undefined>
+  /** Asks the other balancers, and warns of those with other settings. Never throws. */
+  readonly compareSettings: () => Promise<RaisedAlert[]>
+  /** Reads the configuration files, and warns if they have other keys than this agent. */
+  readonly keyAlerts: () => RaisedAlert[]
+}

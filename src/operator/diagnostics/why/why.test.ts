@@ -1,0 +1,158 @@
+import { expect, test } from 'vitest'
+import { silentLog } from '../../../base/tools/index.ts'
+import type { BalancerStatus } from '../../../balancer/haproxy/index.ts'
+import type { SerfMember } from '../../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../../host/supervisor/index.ts'
+import { VirtualClock } from '../../../../test/support/index.ts'
+import { evidenceOf } from './evidence.ts'
+import { OtherAgents } from './other-agents.ts'
+import { quickReport, whyReport } from './why.ts'
+import type { Sources } from './sources.ts'
+import { SERVER, withFacts, withRandomSentences } from '../../../../test/support/sample-facts.ts'
+
+const member = (name: string, ip: string, tags: Record<string, string>) =>
+  ({ name, ip, port: 7946, tags, status: 'alive', goneAtMs: 0 }) as unknown as SerfMember
+
+const LB = member('lb-1', '10.0.0.1', { role: 'balancer', 'pool.web': '3000' })
+const APP = {
+  name: 'app',
+  state: 'ready',
+  since: 0,
+  restarts: 0,
+  pid: undefined,
+  reason: undefined,
+  lastLines: [],
+  spec: { env: {} },
+  endpoint: { pool: 'web', port: 3000 },
+} as unknown as ServiceStatus
+const STATUS = {
+  haproxy: { version: '2.6.12', state: 'ready' },
+  reloads: 0,
+  drifts: [],
+  detections: [],
+  missingSettings: [],
+  pools: [
+    {
+      name: 'web',
+      retries: 0,
+      waiting: 0,
+      holdMs: 0,
+      expects: undefined,
+      staticServers: [],
+      servers: [
+        {
+          name: 'lb-1',
+          ip: '10.0.0.1',
+          port: 3000,
+          weight: 1,
+          slot: 'slot1',
+          state: 'ready',
+          liveness: 'alive',
+          reason: { code: 'announced' },
+        },
+      ],
+    },
+  ],
+} as unknown as BalancerStatus
+
+/** The facts of the balancer lb-1, which has the service app in its own pool. */
+function sources(...others: SerfMember[]): Sources {
+  const clock = new VirtualClock()
+  const serf = {
+    local: () => LB,
+    members: () => [LB, ...others],
+    alerts: () => [],
+    state: () => 'alive',
+  }
+  const peers = {
+    canAsk: () => true,
+    askEach: async () => ({ answers: new Map(), failures: new Map() }),
+  }
+  return {
+    clock,
+    log: silentLog,
+    overview: { known: () => [], ask: async () => [] },
+    hasJoinList: false,
+    services: () => [APP],
+    raised: () => [],
+    reported: () => [],
+    ownSinks: () => [],
+    sinceOf: () => undefined,
+    serf: serf as never,
+    journal: { read: async () => ({ records: [] }) as never, problem: undefined },
+    others: new OtherAgents({ serf: serf as never, clock, peers }),
+    drains: async () => [],
+    containers: () => [],
+    balancer: {
+      status: () => STATUS,
+      settings: () => ({ pools: [], frontends: {} }) as never,
+      providers: () => [],
+      titles: () => new Map(),
+      unusedPools: () => [],
+      serverStatistics: async () => [],
+      balancer: {} as never,
+      metrics: { ofServer: () => undefined, backups: () => [] } as never,
+      drains: { active: () => [] } as never,
+    },
+    certificates: () => [],
+    sinks: () => [],
+    keyAlerts: () => [],
+    compareSettings: async () => [],
+    addresses: () => [],
+    askForAddresses: async () => [],
+    fileProblem: async () => undefined,
+  }
+}
+
+test('muster why finds a service that runs on the balancer itself, and says that it takes traffic', async () => {
+  expect((await whyReport(sources(), 'app')).answer).toMatchObject({ code: 'serving', level: 'ok' })
+})
+
+test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
+  const cluster = [
+    member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
+    member('web-2', '10.0.0.2', { 'pool.web': '' }),
+  ]
+  const codes = ['unknown-pool', 'withdrawn']
+  const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
+  const inWhy = async () => {
+    const { answer, also } = await whyReport(sources(...cluster), undefined)
+    return [answer, ...also].map(({ code }) => code)
+  }
+  expect([await inStatus(), await inWhy()]).toEqual([codes, codes])
+  expect(await withRandomSentences(async () => [await inStatus(), await inWhy()])).toEqual([
+    codes,
+    codes,
+  ])
+})
+
+test.each([
+  ['a balancer', sources()],
+  ['a host without a balancer', { ...sources(), balancer: undefined }],
+])('the status of %s no longer shows an error in the files after its correction', async (_, host) => {
+  let raised: ReturnType<Sources['raised']> = [{ code: 'config-invalid', message: 'a typo' }]
+  const fileProblem = async () => {
+    raised = [] // as `Configuring` does if the files have the configuration in force
+    return undefined
+  }
+  const { alerts } = await quickReport({ ...host, raised: () => raised, fileProblem })
+  expect(alerts.map(({ code }) => code)).not.toContain('config-invalid')
+})
+
+test('status lists a member whose service is not ready as a server that is down', async () => {
+  const { missing } = await quickReport(sources(member('web-2', '10.0.0.2', { 'pool.web': '' })))
+  const server = { name: 'web-2', address: '-', state: 'down', reason: 'its service is not ready' }
+  expect(missing).toEqual([{ pool: 'web', server }])
+})
+
+test("the evidence shows a server's answer on one line", () => {
+  const probe = {
+    request: 'GET /',
+    problem: 'answered 500',
+    code: 500,
+    body: 'health\r\nbad\n',
+    tookMs: 1,
+  }
+  const evidence = evidenceOf(withFacts({ servers: [{ ...SERVER, probe }] }))
+  expect(evidence.find(({ from }) => from === 'readiness')?.facts['body']).toBe('health bad')
+})

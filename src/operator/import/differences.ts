@@ -1,0 +1,67 @@
+/** The lines of a foreign file that are not carried over with the same meaning. */
+import { groupBy } from '../../base/tools/index.ts'
+
+/**
+ * - `none`: the programs do what they did before. The operator should only know about the line.
+ * - `behaviour`: they do something else, or nobody knows. The operator must accept this.
+ * - `refused`: the result could not work. Nobody can accept this.
+ */
+export type Effect = 'none' | 'behaviour' | 'refused'
+
+export interface Difference {
+  readonly path: string
+  /** Undefined if the difference is about the whole file, or about a line that is missing. */
+  readonly line: number | undefined
+  /** The line as it is printed. Only its key, if the rest may hold a secret. */
+  readonly text: string
+  /** Says what is different, and what to do. Lines with the same advice are printed together. */
+  readonly advice: string
+  readonly effect: Effect
+}
+
+/** The worst comes last, so that it stays on the screen. */
+const HEADINGS: Readonly<Record<Effect, string>> = {
+  none: 'Good to know:',
+  behaviour: 'This changes what happens:',
+  refused: 'Muster cannot take this over:',
+}
+
+const TEXT_CHARS_MAX = 100
+
+/** Lists the differences for people: by effect, and each advice once, below its lines. */
+export function differencesText(differences: readonly Difference[]): string {
+  const byEffect = groupBy(differences, ({ effect }) => effect)
+  const parts = Object.entries(HEADINGS).flatMap(([effect, heading]) => {
+    const groups = groupBy(byEffect.get(effect as Effect) ?? [], ({ advice }) => advice)
+    const texts = [...groups].map(([advice, group]) => `${linesOf(group)}\n    ${advice}`)
+    return texts.length === 0 ? [] : [`${heading}\n${texts.join('\n')}\n`]
+  })
+  return parts.join('\n')
+}
+
+/** Returns the last sentence of an import that must write nothing. Undefined if it may go on. */
+export function obstacleIn(
+  differences: readonly Difference[],
+  isAccepted: boolean,
+): string | undefined {
+  const has = (wanted: Effect) => differences.some(({ effect }) => effect === wanted)
+  if (has('refused'))
+    return 'Nothing was written. Correct what Muster cannot take over, then import it again'
+  if (has('behaviour') && !isAccepted)
+    return 'Nothing was written, because of the differences above. If you can live with them, add --accept-differences'
+  return undefined
+}
+
+/** Such as `web.service:7`. */
+export function placeOf({ path, line }: Pick<Difference, 'path' | 'line'>): string {
+  return line === undefined ? path : `${path}:${line}`
+}
+
+function linesOf(group: readonly Difference[]): string {
+  const lines = group.map(difference => {
+    const { text } = difference
+    const short = text.length > TEXT_CHARS_MAX ? `${text.slice(0, TEXT_CHARS_MAX)}…` : text
+    return `  ${placeOf(difference)}${short === '' ? '' : `: ${short}`}`
+  })
+  return [...new Set(lines)].join('\n')
+}

@@ -1,0 +1,314 @@
+/** Makes the pools of a haproxy.cfg, and for each backend the `server` line of a member. */
+import { isIP } from 'node:net'
+import { groupBy } from '../../../base/tools/index.ts'
+import type { Settings } from '../imported.ts'
+import { findSetting, indentOf, isHttp, type Line, type Remark, type Section } from './sections.ts'
+import { type Inheritance, SERVER_KEYWORDS } from './server-keywords.ts'
+
+/** Backends with the same servers share a pool, because a member joins only one. */
+export interface Pool {
+  readonly name: string
+  readonly settings: Settings
+  readonly loops: readonly Loop[]
+}
+
+/** The members' place in one backend. */
+export interface Loop {
+  readonly below: Line
+  /** The server whose options members get. */
+  readonly model: Line
+  /** The line of a member, for Handlebars. */
+  readonly text: string
+  readonly remarks: readonly Remark[]
+}
+
+interface Option {
+  readonly keyword: string
+  /** Undefined for a keyword that Muster does not know. */
+  readonly inheritance: Inheritance | undefined
+  readonly value: string | undefined
+  /** The option as it is written. */
+  readonly text: string
+}
+
+interface Server {
+  readonly line: Line
+  readonly host: string
+  /** Empty, a number, an offset such as `+1000`, or a variable. Undefined if the address may bring it. */
+  readonly port: string | undefined
+  readonly own: readonly Option[]
+  /** With the options of `default-server` lines, which come first. */
+  readonly all: readonly Option[]
+}
+
+interface Backend {
+  readonly section: Section
+  readonly servers: readonly Server[]
+  readonly model: Server
+}
+
+/** @param escape writes text of the file so that Handlebars prints it */
+export function poolsOf(sections: readonly Section[], escape: (text: string) => string): Pool[] {
+  const backends = sections.flatMap(section => backendOf(section) ?? [])
+  const addresses = ({ section }: Backend) => section.servers.map(addressOf).sort().join(' ')
+  const names = new Set<string>()
+  return [...groupBy(backends, addresses).values()].flatMap(group => {
+    const [first] = group
+    if (first === undefined) return []
+    const name = poolName(first.section.name, names)
+    const loops = group.map(backend => loopOf(backend, group, name, escape))
+    return [{ name, settings: settingsOf(first), loops }]
+  })
+}
+
+/** @returns undefined if no member can do what the backend's servers do */
+function backendOf(section: Section): Backend | undefined {
+  const servers = section.servers.map(line => serverOf(line, section)).filter(isOnNetwork)
+  const model = servers.find(isActive) ?? servers.find(server => !isBackup(server)) ?? servers[0]
+  const isOff = lastOf(section, ['disabled', 'enabled']) === 'disabled'
+  return model === undefined || isOff ? undefined : { section, servers, model }
+}
+
+function lastOf(section: Section | undefined, keywords: readonly string[]): string | undefined {
+  if (section === undefined) return undefined
+  const own = section.lines.findLast(({ words: [keyword = ''] }) => keywords.includes(keyword))
+  return own?.words[0] ?? lastOf(section.base, keywords)
+}
+
+function serverOf(line: Line, section: Section): Server {
+  const address = addressOf(line).replace(/^(?:ipv[46]|tcp[46]?)@/, '')
+  const [, host = address, port] = /^(.*):([^:\]]*)$/.exec(address) ?? []
+  const mayBringPort = /^_|\$/.test(address) // the name of an SRV record, or a variable
+  const own = optionsOf(line, line.words[0] === 'server' ? 3 : 4)
+  const all = [...defaultsAt(section, line.number), ...own]
+  return {
+    line,
+    host: host.replace(/^\[(.*)\]$/, '$1'),
+    port: port ?? (mayBringPort ? undefined : ''),
+    own,
+    all,
+  }
+}
+
+function addressOf({ words }: Line): string {
+  return (words[0] === 'server' ? words[2] : words[3]) ?? ''
+}
+
+function optionsOf({ words, spans }: Line, start: number): Option[] {
+  const options: Option[] = []
+  for (let at = start; at < words.length; ) {
+    const keyword = (words[at] ?? '').replace(/\(.*/, '')
+    const { inheritance, hasValue = false } = SERVER_KEYWORDS.get(keyword) ?? {}
+    const end = at + (hasValue ? 2 : 1)
+    options.push({
+      keyword,
+      inheritance,
+      value: hasValue ? words[at + 1] : undefined,
+      text: spans.slice(at, end).join(' '),
+    })
+    at = end
+  }
+  return options
+}
+
+/** Returns the options of the `default-server` lines above a line. */
+function defaultsAt(section: Section | undefined, number: number): Option[] {
+  if (section === undefined) return []
+  const lines = section.lines.filter(line => line.words[0] === 'default-server' && line.number < number)
+  return [...defaultsAt(section.base, number), ...lines.flatMap(line => optionsOf(line, 1))]
+}
+
+/** Tells whether the last of two opposite options is the first one. */
+function isOn(options: readonly Option[], on: string, off = `no-${on}`): boolean {
+  return options.findLast(({ keyword }) => keyword === on || keyword === off)?.keyword === on
+}
+
+function valueOf(options: readonly Option[], keyword: string): string | undefined {
+  return options.findLast(option => option.keyword === keyword)?.value
+}
+
+function isBackup({ all }: Server): boolean {
+  return isOn(all, 'backup')
+}
+
+function isActive(server: Server): boolean {
+  const { all } = server
+  return !isBackup(server) && !isOn(all, 'disabled', 'enabled') && valueOf(all, 'weight') !== '0'
+}
+
+/** False for a socket, and for a server that stands for the address which the client wants. */
+function isOnNetwork({ host }: Server): boolean {
+  return !/^(?:\w+@|\/|(?:\*|0\.0\.0\.0|::|)$)/.test(host)
+}
+
+/** Makes a valid name, which no other pool has. */
+function poolName(backend: string, taken: Set<string>): string {
+  const valid = backend.replace(/[^A-Za-z0-9_-]+/g, '-').replace(/^[-_]+/, '') || 'pool'
+  let name = valid.slice(0, 48)
+  for (let number = 2; taken.has(name); number++) name = `${valid.slice(0, 40)}-${number}`
+  taken.add(name)
+  return name
+}
+
+function settingsOf(backend: Backend): Settings {
+  const { section, model } = backend
+  const port = [model.port, valueOf(model.all, 'port')].find(text => /^[1-9]\d*$/.test(text ?? ''))
+  const path = checkPathOf(backend)
+  return {
+    ...(port === undefined || Number(port) > 65_535 ? {} : { port: Number(port) }),
+    ...(isHttp(section) ? {} : { mode: 'tcp' }),
+    ...(path === undefined ? {} : { check: { http: path } }),
+  }
+}
+
+/** With these options, HAProxy's check is more than plain HTTP to the server's own port. */
+const OTHER_CHECK = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
+
+/** Returns the path of a health check if the agent can send the same request. */
+function checkPathOf({ section, model }: Backend): string | undefined {
+  const words = findSetting(section, 'option', 'httpchk')?.words.slice(2) ?? []
+  const path = words.at(-1) ?? ''
+  const isPlain = words.length === 1 || (words.length === 2 && /^(GET|HEAD)$/.test(words[0] ?? ''))
+  const isOther = model.all.some(({ keyword }) => OTHER_CHECK.test(keyword))
+  const isSame = isPlain && !isOther && findSetting(section, 'http-check') === undefined
+  return isSame && /^\/[\w./?=&%-]*$/.test(path) ? path : undefined
+}
+
+function loopOf(
+  backend: Backend,
+  group: readonly Backend[],
+  pool: string,
+  escape: (text: string) => string,
+): Loop {
+  const { section, model } = backend
+  const below = section.end?.line ?? model.line
+  const defaults = defaultsAt(section, below.number)
+  const inherited = model.own.flatMap(option => {
+    if (option.inheritance === 'none') return []
+    return (
+      (option.inheritance === 'own' ? ownOption(option, model, group) : undefined) ??
+      escape(option.text)
+    )
+  })
+  const all = [...defaults, ...model.own]
+  const hasNoPort = /^(?:[+-]\d+|0|)$/.test(model.port ?? '-')
+  const isTracking = valueOf(all, 'track') !== undefined && !inherited.includes('check') // then it has no state of its own
+  const getsCheck = !all.some(({ keyword }) => /^(?:check|no-check|track)$/.test(keyword))
+  const needsPort = hasNoPort && !isTracking && valueOf(all, 'port') === undefined
+  const options = [
+    getsCheck && 'check',
+    needsPort && 'port {{port}}',
+    ...inherited,
+    areMembersBackups(backend) ? 'backup' : isOn(defaults, 'backup') && 'no-backup',
+    isOn(defaults, 'disabled', 'enabled') && 'enabled',
+    valueOf(all, 'weight') === undefined && 'weight {{weight}}',
+  ].filter(option => option !== false)
+  // Without the colon, HAProxy would take the end of an IPv6 address for the port.
+  const address = hasNoPort ? `{{ip}}:${model.port}` : '{{address}}'
+  const text = `${indentOf(model.line)}server {{server}} ${[address, ...options].join(' ')}`
+  return {
+    below,
+    model: model.line,
+    text: isTracking ? text : `${text}{{disabledOption}}`,
+    remarks: [
+      ...remarksOnMembers(backend, below, getsCheck),
+      ...backend.servers.flatMap(remarksOnServer),
+      ...(backend === group[0]
+        ? []
+        : [
+            note(
+              section.head,
+              `This backend shares the pool ${pool}, because it has the same servers. A member gets traffic from both.`,
+            ),
+          ]),
+    ],
+  }
+}
+
+/** @returns undefined if members keep the model's value */
+function ownOption(
+  { keyword, value = '' }: Option,
+  model: Server,
+  group: readonly Backend[],
+): string | undefined {
+  if (keyword === 'cookie') return 'cookie {{server}}'
+  if (keyword === 'id') return 'id {{id}}'
+  if (keyword === 'agent-addr' && value !== model.host) return undefined // one agent for all servers
+  if (keyword !== 'track') return `${keyword} {{ip}}`
+  // A member can track its server in another backend only if that backend lists the same members.
+  const [name, server] = value.split('/')
+  const isOther = ({ section }: Backend) =>
+    section.name === name && !section.servers.includes(model.line)
+  return server !== undefined && group.some(isOther) ? `track ${name}/{{server}}` : 'check'
+}
+
+/** One active server with backups is often a database, which must not get a second writer. */
+function areMembersBackups({ servers }: Backend): boolean {
+  const active = servers.filter(isActive)
+  const isOne = active.length <= 1 && active.every(({ line }) => line.words[0] === 'server')
+  return isOne && servers.some(isBackup)
+}
+
+function note(line: Line, advice: string): Remark {
+  return { line, effect: 'none', advice }
+}
+
+/** Names all in which a member is not just one more server like the others. */
+function remarksOnMembers(backend: Backend, below: Line, getsCheck: boolean): Remark[] {
+  const { section, servers, model } = backend
+  const has = (keyword: string) => valueOf(model.own, keyword) !== undefined
+  const differing = differingKeywords(servers.filter(server => server === model || isActive(server)))
+  const named = ['sni', 'check-sni', 'verifyhost'].filter(
+    keyword => isIP(model.host) === 0 && valueOf(model.own, keyword)?.includes(model.host),
+  )
+  const advices = [
+    areMembersBackups(backend) &&
+      'Members join as backups, because this backend has at most one active server. To let them share its requests, remove "backup" from their line in the template.',
+    getsCheck &&
+      'Members get "check", although this server has none: a dead member must get no requests.',
+    differing.length > 0 &&
+      `The servers differ in: ${differing.join(', ')}. Members get the options of this one.`,
+    named.length > 0 &&
+      `Members get this server's host name in: ${named.join(', ')}. Their certificates must fit.`,
+    valueOf(model.all, 'weight') === '0' &&
+      'Members get "weight 0" like this server, and so no requests. Change their line in the template.',
+    has('redir') && 'Members lack "redir", so they get the requests themselves.',
+    has('addr') &&
+      valueOf(model.own, 'addr') !== model.host &&
+      'Members are checked at their own address, not at the one in "addr".',
+  ]
+  const lateDefaults = section.lines.filter(
+    ({ words, number }) =>
+      words[0] === 'default-server' && number > model.line.number && number < below.number,
+  )
+  return [
+    ...advices.flatMap(advice => (advice === false ? [] : note(model.line, advice))),
+    ...lateDefaults.map(line =>
+      note(line, 'Members get these options, too, because their line comes last.'),
+    ),
+  ]
+}
+
+function differingKeywords(servers: readonly Server[]): string[] {
+  const options = servers.flatMap(({ own }) => own.filter(({ inheritance }) => inheritance === 'same'))
+  const keywords = [...new Set(options.map(({ keyword }) => keyword))]
+  const textOf = ({ own }: Server, keyword: string) =>
+    own.findLast(option => option.keyword === keyword)?.text
+  return keywords.filter(keyword => new Set(servers.map(server => textOf(server, keyword))).size > 1)
+}
+
+const UNKNOWN_OPTION =
+  'Muster does not know an option of this server, so it cannot tell whether members need it. Look at their line in the template.'
+const HOST_NAME =
+  "This address is not an IP address. If you install an agent on that host, give it the server's name (node.name). Otherwise the host is listed twice."
+
+function remarksOnServer({ line, host, own }: Server): Remark[] {
+  const unknown = own.find(({ inheritance }) => inheritance === undefined)?.keyword
+  const name = /^[a-z]+(?:-[a-z0-9]+)*$/.test(unknown ?? '') ? ` The option is "${unknown}".` : ''
+  return [
+    ...(unknown === undefined
+      ? []
+      : [{ line, effect: 'behaviour', advice: UNKNOWN_OPTION + name } as const]),
+    ...(isIP(host) === 0 && line.words[0] === 'server' ? [note(line, HOST_NAME)] : []),
+  ]
+}

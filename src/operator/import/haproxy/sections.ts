@@ -1,0 +1,124 @@
+/** Reads a haproxy.cfg into lines and sections. */
+import { SECTIONS, spansOf, unquoted } from '../../../balancer/haproxy/index.ts'
+import type { Effect } from '../differences.ts'
+
+export interface Line {
+  readonly number: number
+  readonly text: string
+  /** The words as they are written, with their quotes. */
+  readonly spans: readonly string[]
+  readonly words: readonly string[]
+}
+
+export interface Section {
+  readonly kind: string
+  readonly name: string
+  readonly head: Line
+  /** The `defaults` from which it inherits settings. */
+  readonly base: Section | undefined
+  readonly lines: Line[]
+  readonly servers: Line[]
+  /** Number of conditions (`.if`) around the section. */
+  readonly depth: number
+  /** The place for members: the last server line, or the `.endif` below it. */
+  end: { readonly line: Line; readonly depth: number } | undefined
+}
+
+/** Something that the operator is told about a line. Only a remark can change a line, so no change is silent. */
+export interface Remark {
+  readonly line: Line
+  readonly effect: Effect
+  readonly advice: string
+  /** Printed after the line's beginning. It holds no secret. */
+  readonly detail?: string
+  /** The lines that the template has instead of this one. */
+  readonly instead?: readonly string[]
+  /** The lines that the template adds below this one. */
+  readonly below?: readonly string[]
+}
+
+export function linesOf(text: string): Line[] {
+  const lines = text
+    .replace(/^\uFEFF/, '')
+    .replace(/[\r\n]+$/, '')
+    .split(/\r?\n/)
+  return lines.map((line, index) => {
+    const spans = spansOf(line)
+    return { number: index + 1, text: line, spans, words: spans.map(unquoted) }
+  })
+}
+
+export function sectionsOf(lines: readonly Line[]): Section[] {
+  const sections: Section[] = []
+  let depth = 0
+  for (const line of lines) {
+    const [keyword = ''] = line.words
+    const section = sections.at(-1)
+    if (keyword === '.if') depth++
+    if (keyword === '.endif') depth--
+    if (SECTIONS.has(keyword)) sections.push(newSection(line, sections, depth))
+    else if (section !== undefined) addLine(section, line, depth)
+  }
+  return sections
+}
+
+function newSection(head: Line, above: readonly Section[], depth: number): Section {
+  const [kind = '', ...words] = head.words
+  const from = words.indexOf('from')
+  const isBase = (other: Section) =>
+    other.kind === 'defaults' && (from === -1 || other.name === words[from + 1])
+  const base = kind === 'defaults' && from === -1 ? undefined : above.findLast(isBase)
+  const name = from === 0 ? '' : (words[0] ?? '')
+  return { kind, name, head, base, lines: [], servers: [], depth, end: undefined }
+}
+
+function addLine(section: Section, line: Line, depth: number): void {
+  const [keyword = ''] = line.words
+  section.lines.push(line)
+  const isServer = keyword === 'server' || keyword === 'server-template'
+  if (isServer && /^(backend|listen)$/.test(section.kind)) {
+    section.servers.push(line)
+    section.end = { line, depth }
+  }
+  const closesServer = keyword === '.endif' && (section.end?.depth ?? 0) > depth
+  if (closesServer && depth >= section.depth) section.end = { line, depth }
+}
+
+/** Finds the last line that begins with these words, also among the inherited ones. */
+export function findSetting(
+  section: Section | undefined,
+  ...begin: readonly string[]
+): Line | undefined {
+  if (section === undefined) return undefined
+  const own = section.lines.findLast(({ words }) => begin.every((word, index) => words[index] === word))
+  return own ?? findSetting(section.base, ...begin)
+}
+
+export function isHttp(section: Section): boolean {
+  return findSetting(section, 'mode')?.words[1] === 'http'
+}
+
+export function indentOf(line: Line | undefined): string {
+  return /^[ \t]*/.exec(line?.text ?? '')?.[0] || '    '
+}
+
+export function asComment(line: Line): string[] {
+  return [`${indentOf(line)}# ${line.text.trim()}`]
+}
+
+/** Keywords whose second word is a name or another keyword, and so no secret. */
+const NAMED = /^(?:server|server-template|option|no|stats|timeout|user|peer|acl|log|bind|mode|nbproc)$/
+
+/** Returns the beginning of a line, for messages. The rest may hold a password. */
+export function labelOf({ words: [keyword = '', ...rest] }: Line): string {
+  if (!/^\.?[a-z][\w.-]*$/.test(keyword)) return '' // for example the second half of a wrapped password
+  const shown = NAMED.test(keyword) || SECTIONS.has(keyword) ? rest.slice(0, 1) : []
+  return [keyword, ...shown, ...(rest.length > shown.length ? ['…'] : [])].join(' ')
+}
+
+const SECRET_WORD = /passw|auth|secret|token|key\b|cookie|bearer|setenv|credential|agent-send|hmac|jwt/i
+
+/** Tells whether the values in a line may be secrets. */
+export function mayHoldSecret({ text, words }: Line): boolean {
+  return SECRET_WORD.test(text) || words[0] === 'user'
+}

@@ -1,0 +1,158 @@
+import { groupBy } from '../../../base/tools/index.ts'
+import { bindStatus, parseStructure } from '../../../balancer/haproxy/index.ts'
+import type { Difference } from '../differences.ts'
+import type { Imported, SourceFile } from '../imported.ts'
+import { type Loop, type Pool, poolsOf } from './members.ts'
+import { oldKeyword } from './old-keywords.ts'
+import {
+  findSetting,
+  indentOf,
+  isHttp,
+  labelOf,
+  type Line,
+  linesOf,
+  mayHoldSecret,
+  type Remark,
+  type Section,
+  sectionsOf,
+} from './sections.ts'
+import { surroundingsOf } from './surroundings.ts'
+
+/** A part of the template. It renders to one line if each pool has one member. */
+interface Part {
+  readonly text: string
+  readonly origin: Line
+}
+
+/**
+ * Makes a template from a haproxy.cfg: the same text, and in each backend a loop over the members
+ * of a pool. A line is copied as it is, unless a remark replaces it, and each remark is a difference.
+ */
+export function importHaproxy({ path, text }: SourceFile): Imported {
+  const lines = linesOf(text)
+  const sections = sectionsOf(lines)
+  const pools = poolsOf(sections, escapeBraces)
+  const remarks = [
+    ...surroundingsOf(lines, path),
+    ...lines.flatMap(line => oldKeyword(line) ?? []),
+    ...sections.flatMap(keepIdleConnections),
+    ...pools.flatMap(({ loops }) => loops.flatMap(loop => loop.remarks)),
+  ]
+  const parts = partsOf(lines, remarks, pools)
+  const template = parts.map(part => `${part.text}\n`).join('')
+  const toDifference = ({ line, effect, advice, detail }: Remark): Difference => ({
+    path,
+    line: line.number,
+    text: detail === undefined ? labelOf(line) : `${labelOf(line)} (${detail})`,
+    advice,
+    effect,
+  })
+  const differences = remarks.sort((a, b) => a.line.number - b.line.number).map(toDifference)
+  const pooled = new Map(pools.map(({ name, settings }) => [name, settings]))
+  if (bindStatus(parseStructure(template)) !== 'always') {
+    const line = lines.find(({ words }) => words[0] === 'bind')
+    const refusal = {
+      path,
+      line: line?.number,
+      text: line ? labelOf(line) : '',
+      advice: NO_BIND,
+      effect: 'refused',
+    } as const
+    return { differences: [...differences, refusal] }
+  }
+  return {
+    template,
+    pools: pooled,
+    differences,
+    explain: (output, name) => refusalsIn(output, name, parts, path),
+  }
+}
+
+const NO_BIND =
+  'Muster needs a frontend that is not disabled, with a bind line outside of all conditions (.if). If HAProxy reads several files, join them: cat FILE… >all.cfg'
+
+function partsOf(lines: readonly Line[], remarks: readonly Remark[], pools: readonly Pool[]): Part[] {
+  const byLine = groupBy(remarks, ({ line }) => line)
+  const loops = new Map(
+    pools.flatMap(pool => pool.loops.map(loop => [loop.below, loopPart(loop, pool)])),
+  )
+  return lines.flatMap(line => {
+    // A later remark replaces the line where an earlier one has kept it.
+    const texts = (byLine.get(line) ?? []).reduce(
+      (before, { instead, below = [] }) => [
+        ...before.flatMap(kept => (kept === line.text ? (instead ?? kept) : kept)),
+        ...below,
+      ],
+      [line.text],
+    )
+    const parts = texts.map(text => ({ text: escapeBraces(text), origin: line }))
+    return parts.concat(loops.get(line) ?? [])
+  })
+}
+
+function loopPart({ text, model }: Loop, { name }: Pool): Part {
+  const key = /^(\d+|true|false|null|undefined|this|else|as)$/.test(name) ? `[${name}]` : name
+  return { text: `{{#each pool.${key}.servers}}\n${text}\n{{/each}}`, origin: model }
+}
+
+/**
+ * Writes `{{` so that Handlebars prints it. After a backslash, an empty comment is needed:
+ * Handlebars would take the backslash as its own.
+ */
+export function escapeBraces(text: string): string {
+  return text.replaceAll(/(\\*)\{\{/g, (_, backslashes: string) =>
+    backslashes === '' ? '\\{{' : `${backslashes}\\{{!}}\\{{`,
+  )
+}
+
+/** Otherwise clients with an idle connection can lose a request when HAProxy is reloaded. */
+function keepIdleConnections(section: Section): Remark[] {
+  const { kind, head, lines } = section
+  const option = ['option', 'idle-close-on-response'] as const
+  const isSet = findSetting(section, ...option) ?? findSetting(section, 'no', ...option)
+  if (!/^(frontend|listen)$/.test(kind) || !isHttp(section) || isSet) return []
+  const advice = `The template adds "${option.join(' ')}", so that a reload loses no request.`
+  const below = [`${indentOf(lines[0])}${option.join(' ')} # added: a reload loses no request`]
+  return [{ line: head, effect: 'none', advice, below }]
+}
+
+/** Alerts that only say that others came before. */
+const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize server)/
+
+/**
+ * Turns all alerts of `haproxy -c` into differences. It leaves out the lines below an alert, in which HAProxy
+ * repeats the file's line.
+ * @param name the name of the rendered file in `output`
+ */
+function refusalsIn(output: string, name: string, parts: readonly Part[], path: string): Difference[] {
+  const messages = [
+    ...output.matchAll(/^\[(ALERT|WARNING)\][^:]*:(?: config :)?(?: parsing)? *(.*)$/gm),
+  ]
+  const all = (wanted: string) =>
+    messages.flatMap(([, level, text = '']) => (level === wanted && !SUMMARY.test(text) ? text : []))
+  // HAProxy 3.2 refuses a `program` section with only a warning.
+  const sentences = all('ALERT').length > 0 ? all('ALERT') : all('WARNING')
+  const place = new RegExp(`${name.replaceAll('.', '\\.')}:(\\d+)`, 'g')
+  const originOf = (number: string | undefined) => parts[Number(number) - 1]?.origin
+  return (sentences.length > 0 ? sentences : ['no reason is given']).map(sentence => {
+    const line = originOf([...sentence.matchAll(place)][0]?.[1])
+    const reason = sentence
+      .replace(/^\[[^\]]+:\d+\] *:? */, '')
+      .replaceAll(place, (_, number: string) => `${path}:${originOf(number)?.number}`)
+      .replaceAll(/(?<=\bat line )\d+(?!\d| of file)/g, number => String(originOf(number)?.number))
+    const advice = `HAProxy refuses this: ${line === undefined ? reason : withoutSecrets(reason, line)}`
+    return { path, line: line?.number, text: line ? labelOf(line) : '', advice, effect: 'refused' }
+  })
+}
+
+/** HAProxy quotes the words that it does not understand. Paths stay: a missing file is the usual reason. */
+function withoutSecrets(reason: string, line: Line): string {
+  const label = labelOf(line)
+  if (label !== '' && !mayHoldSecret(line)) return reason
+  const secrets = line.words.filter(word => !label.split(' ').includes(word) && !word.startsWith('/'))
+  return reason.replaceAll(/'([^']+)'/g, (quote, text: string) =>
+    secrets.some(word => word.includes(text) || (word.length > 3 && text.includes(word)))
+      ? "'…'"
+      : quote,
+  )
+}

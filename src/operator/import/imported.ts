@@ -1,0 +1,55 @@
+import { type Account, MusterError } from '../../base/tools/index.ts'
+import type { Difference } from './differences.ts'
+
+export interface SourceFile {
+  readonly path: string
+  readonly text: string
+}
+
+/** The host on which the other programs run. */
+export interface Host {
+  readonly name: string
+  /** @returns undefined if it is missing. @throws ImportError if it cannot be read */
+  readFile(path: string): string | undefined
+  /** @returns undefined if it is missing. @throws ImportError if it cannot be read */
+  listDirectory(path: string): readonly string[] | undefined
+  /** Follows links. */
+  realPath(path: string): string
+  /** @param user a name or a number */
+  findAccount(user: string): Pick<Account, 'name' | 'gid' | 'home'> | undefined
+  /**
+   * Lists the users besides root who can change a path, the nearest one first. `undefined` stands for a
+   * group, for all users, or for a number without a user. Empty if the import does not run as root.
+   */
+  writersOf(path: string): readonly (string | undefined)[]
+  /** @param group a name or a number. @returns its number */
+  findGroup(group: string): number | undefined
+}
+
+/** Settings of one pool or service, as they are written in `muster.yaml`. */
+export type Settings = Readonly<Record<string, unknown>>
+
+/** The result of an import: what files of other programs become in Muster. */
+export interface Imported {
+  /** The template for HAProxy's file. Undefined without a haproxy.cfg. */
+  readonly template?: string
+  /**
+   * Names the lines that HAProxy refuses.
+   * @param output of `haproxy -c` for the template, rendered with one member in each pool
+   * @param name the rendered file's name in `output`
+   */
+  readonly explain?: (output: string, name: string) => Difference[]
+  readonly pools?: ReadonlyMap<string, Settings>
+  readonly services?: ReadonlyMap<string, Settings>
+  /** Values of variables that are a part of a command now. They are never printed. */
+  readonly secrets?: readonly string[]
+  /** The commands that end the old program before the agent starts. */
+  readonly stopCommands?: readonly string[]
+  /** Each line that is not carried over with the same meaning. */
+  readonly differences?: readonly Difference[]
+}
+
+/** Muster cannot take over a file. The message names the line. Nothing was written. */
+export class ImportError extends MusterError {
+  readonly code = 'IMPORT'
+}

@@ -1,0 +1,115 @@
+import { type Document, isCollection, isMap, isPair, isSeq, parseDocument, visit } from 'yaml'
+import { hideSecrets, isSecretSetting, toOneLine } from '../../base/tools/index.ts'
+import { type Difference, placeOf } from './differences.ts'
+import { ImportError, type Imported, type Settings } from './imported.ts'
+
+export interface YamlOptions {
+  /** For error messages. */
+  readonly path: string
+  /** The file's present text. Undefined if there is none. */
+  readonly text: string | undefined
+  /** The ring key for a new file, if there is no `key`. */
+  readonly newKey: string
+  /** The ring key of the hosts in `join`. */
+  readonly key?: string | undefined
+  /** Hosts that run Muster already. */
+  readonly join?: readonly string[] | undefined
+  /** Written only into the file of a balancer. */
+  readonly balancerKey?: string | undefined
+  /** The pool for services that have a port and no pool. */
+  readonly pool?: string | undefined
+  /** The template's path, relative to the file. */
+  readonly template: string
+  /** Replace settings that the file already has. */
+  readonly force: boolean
+}
+
+/**
+ * Adds the imported settings to `muster.yaml`. All others stay, with their comments.
+ * @throws ImportError if the file already has a balancer's template, or a service with this name
+ */
+export function addToMusterYaml(imported: readonly Imported[], options: YamlOptions): string {
+  const document: Document = parseDocument(options.text ?? newFile(options))
+  if (document.errors[0] !== undefined)
+    throw new ImportError(`${options.path}: ${document.errors[0].message}`)
+  const add = (section: string, name: string, value: unknown, comment = ''): void => {
+    if (document.hasIn([section, name]) && !options.force)
+      throw new ImportError(
+        `${options.path} already has ${section}.${name}. Nothing was written; --force replaces it`,
+      )
+    const node = document.createNode(value)
+    for (const { value: inner } of isMap<unknown, unknown>(node) ? node.items : [])
+      if (isCollection(inner)) inner.flow = JSON.stringify(inner).length < FLOW_CHARS_MAX
+    if (isSeq(node)) node.flow = true
+    if (comment !== '') node.commentBefore = comment
+    document.setIn([section, name], node)
+    const parent = document.get(section)
+    if (isCollection(parent)) parent.flow = false // one line for each entry
+  }
+  if (options.join !== undefined) add('cluster', 'join', options.join)
+  if (options.key !== undefined) document.setIn(['cluster', 'encrypt'], options.key)
+  for (const { pools, services = new Map<string, Settings>(), differences = [] } of imported) {
+    if (pools !== undefined) {
+      if (options.balancerKey) document.setIn(['cluster', 'balancer_key'], options.balancerKey)
+      add('balancer', 'template', options.template)
+      add('balancer', 'pools', Object.fromEntries(pools))
+    }
+    for (const [index, [name, settings]] of [...services].entries()) {
+      const pool = settings['port'] === undefined ? undefined : options.pool
+      const service = pool === undefined ? settings : { ...settings, pool }
+      add('services', name, withoutEmpty(service), commentFor(service, index === 0 ? differences : []))
+    }
+  }
+  return document.toString({ lineWidth: 0 })
+}
+
+/** Returns a `muster.yaml` that may be printed: `***` stands for keys, values of variables, and commands with such values. */
+export function yamlWithoutSecrets(text: string, imported: readonly Imported[]): string {
+  // In a command, a value may be split into words, and its quotes may be escaped.
+  const pieces = imported.flatMap(({ secrets = [] }) =>
+    secrets.flatMap(value => value.match(/[^\s"'\\]+/g) ?? []),
+  )
+  const document = parseDocument(text)
+  visit(document, {
+    Scalar: (role, node, parents) => {
+      if (role === 'key') return
+      const path = parents.flatMap(parent => (isPair(parent) ? String(parent.key) : [])).join('.')
+      const hasValue =
+        /\.(command|before)$/.test(path) && pieces.some(piece => String(node.value).includes(piece))
+      if (hasValue || isSecretSetting(path)) node.value = '***'
+    },
+  })
+  return hideSecrets(document.toString({ lineWidth: 0 }))
+}
+
+/** Longer maps and lists have one line for each entry. */
+const FLOW_CHARS_MAX = 80
+
+function newFile({ join, newKey }: YamlOptions): string {
+  const example = join === undefined ? '\n  # join: 10.0.0.1 # a host that runs Muster already' : ''
+  return `# What Muster does on this host. After a change: muster plan, then muster apply
+cluster:${example}
+  encrypt: ${newKey} # the ring key: a secret, the same on all hosts
+`
+}
+
+function commentFor(settings: Settings, differences: readonly Difference[]): string {
+  const hasNoPool = settings['port'] !== undefined && settings['pool'] === undefined
+  return [
+    ...differences
+      .filter(({ effect }) => effect === 'behaviour')
+      .map(difference => ` not as before: ${toOneLine(`${placeOf(difference)}: ${difference.text}`)}`),
+    ...(hasNoPool ? [' pool: web # remove the first "#", and balancers send it requests'] : []),
+  ].join('\n')
+}
+
+/** Leaves out what is undefined or empty, also inside `restart` and `stop`. */
+function withoutEmpty(settings: Settings): Settings {
+  const entries = Object.entries(settings).map(([key, value]) => [
+    key,
+    /^(restart|stop)$/.test(key) ? withoutEmpty(value as Settings) : value,
+  ])
+  return Object.fromEntries(
+    entries.filter(([, value]) => !/^(\{\}|\[\])$/.test(JSON.stringify(value ?? {}))),
+  )
+}

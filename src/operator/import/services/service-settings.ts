@@ -1,0 +1,166 @@
+/** What the readers of systemd units, supervisord.conf and Procfiles have in common. */
+import { basename, dirname } from 'node:path'
+import { shellQuote } from '../../../base/tools/index.ts'
+import { SIGNALS } from '../../../host/supervisor/schema.ts'
+import { type Account, type Line, Refusal } from './account.ts'
+import type { Effect } from '../differences.ts'
+import type { Host } from '../imported.ts'
+
+export type Variables = Readonly<Record<string, string>>
+
+export const VARIABLE_NAME = /^[A-Za-z_]\w*$/
+/** Stands for "no limit". */
+export const LONGEST_MS = 86_400_000
+
+/** Makes a valid name for a service. */
+export function serviceName(name: string): string {
+  const valid = name.replace(/[^\w-]+/g, '-').replace(/^[-_]+/, '')
+  return valid.slice(0, 48) || 'app'
+}
+
+/** Returns a command line that runs exactly these words. A line cannot hold a line break, but a list can. */
+export function commandOf(words: readonly string[]): string | readonly string[] {
+  const isPlainProgram = /^[\w./-]+$/.test(words[0] ?? '')
+  return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
+}
+
+export function durationOf(ms: number): string {
+  return ms % 1000 === 0 ? `${ms / 1000}s` : `${ms}ms`
+}
+
+/** The signals of Linux on amd64 and arm64, from 1 on. */
+const SIGNAL_NAMES =
+  `HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP
+  TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS`.split(/\s+/)
+
+/** Reads `TERM`, `SIGTERM` or `15`. */
+export function signalNamed(name: string): string | undefined {
+  const found = SIGNAL_NAMES.find((known, index) =>
+    [known, `SIG${known}`, String(index + 1)].includes(name),
+  )
+  return found && `SIG${found}`
+}
+
+/** @throws Refusal */
+export function stopSignalOf(name: string): string {
+  const signal = SIGNALS.find(known => known === signalNamed(name))
+  if (signal === undefined) throw new Refusal(`Muster stops a service only with ${SIGNALS.join(', ')}`)
+  return signal
+}
+
+/** Returns the name of a user who is given by name or number. @throws Refusal */
+export function userOf(account: Account, line: Line, given: string, host: Host): string {
+  const known = host.findAccount(given)?.name
+  const name = known ?? given
+  if (!/^[A-Za-z_][\w.-]*$/.test(name)) throw new Refusal('Muster needs the name of a user. Write one')
+  if (known === undefined)
+    account.name(line, 'none', 'This host has no such user. Make it before the service starts')
+  return name
+}
+
+/**
+ * Chooses the user for programs whose file names none. Root must not run what another user can change.
+ * @param effect of the choice, if only one user can change the file
+ * @returns undefined if only root can change the file
+ */
+export function userForFile(
+  account: Account,
+  path: string,
+  host: Host,
+  effect: Effect,
+): string | undefined {
+  const writers = host.writersOf(path)
+  if (writers.length === 0) return undefined
+  const user = writers.find(writer => writer !== undefined) ?? 'nobody'
+  const isOnlyWriter = writers.every(writer => writer === user)
+  const why = isOnlyWriter ? 'that user can' : 'other users than root can'
+  account.name(
+    path,
+    isOnlyWriter ? effect : 'behaviour',
+    `Services without a user run as ${user}, not as root, because ${why} change this file. For another user, change \`user\``,
+  )
+  return user
+}
+
+/** Names each file that another user can change. Call it if root runs something because of these files. */
+export function checkFilesOfRoot(account: Account, paths: readonly string[], host: Host): void {
+  for (const path of new Set(paths)) {
+    const writers = host.writersOf(path)
+    if (writers.length === 0) continue
+    const who = writers.find(writer => writer !== undefined) ?? 'other users than root'
+    account.name(
+      path,
+      'behaviour',
+      `A service or a step would run as root, but ${who} can change this file. Read it, and import a copy that only root can change`,
+    )
+  }
+}
+
+/** @throws Refusal */
+export function checkVariable(name: string, value: string): void {
+  if (name === 'PATH' && /\$\{?PATH\b/.test(value))
+    throw new Refusal('$PATH is not replaced here, neither before nor in Muster. Write all directories')
+}
+
+/** Finds the files for a path with `*` or `?` in its last part, in their order. @throws Refusal */
+export function filesLike(pattern: string, host: Host): string[] {
+  if (/[*?]/.test(dirname(pattern)) || pattern.includes('['))
+    throw new Refusal('Muster understands only * and ? in the last part of a path. Name each file')
+  if (!/[*?]/.test(pattern)) return [pattern]
+  const source = basename(pattern)
+    .replace(/[^\w*?]/g, '\\$&')
+    .replaceAll('*', '.*')
+    .replaceAll('?', '.')
+  const names = (host.listDirectory(dirname(pattern)) ?? []).filter(name =>
+    new RegExp(`^(?!\\.)${source}$`).test(name),
+  )
+  return names.sort().map(name => `${dirname(pattern)}/${name}`)
+}
+
+/** Options that say where a server listens. Others, such as `--db host:5432`, say where it connects. */
+const LISTEN_OPTION =
+  /(?:^| )(?:-b|--?(?:[\w.-]+[.-])?(?:bind|listen)(?:-addr(?:ess)?)?|--?(?:http-|server\.)?(?:port|addr))[ =](?:tcp:\/\/)?(?:([\d.]*|\*|localhost):)?(\d{2,5})(?= |$)/
+const ANY_ADDRESS = /(?:^|[ =])(0\.0\.0\.0):(\d{2,5})(?= |$)/
+/** For other programs, such as ssh, `-p` names the port of another host. */
+const SHORT_OPTION =
+  /\b(?:puma|rails|rackup|unicorn|thin|next|flask|daphne|http-server|serve|memcached)\b.* -p ()(\d{2,5})(?= |$)/
+
+/** Finds the port in a command's options. `ip` is set if the program listens only there. */
+export function listenerIn(
+  command: string,
+): { readonly port: number; readonly ip?: string } | undefined {
+  const [, host = '', digits] =
+    LISTEN_OPTION.exec(command) ?? ANY_ADDRESS.exec(command) ?? SHORT_OPTION.exec(command) ?? []
+  const port = portIn(digits)
+  const ip = host === 'localhost' ? '127.0.0.1' : host
+  return port === undefined ? undefined : { port, ...(/^(?!0\.)\d+(\.\d+){3}$/.test(ip) && { ip }) }
+}
+
+export function portIn(text: string | undefined): number | undefined {
+  const port = /^[1-9]\d*$/.test(text ?? '') ? Number(text) : 0
+  return port > 0 && port < 65_536 ? port : undefined
+}
+
+/** Guesses the port from the command or from PORT, and says so. */
+export function guessPort(
+  account: Account,
+  line: Line,
+  words: readonly string[],
+  variables: Variables,
+) {
+  const port = portIn(variables['PORT'])
+  const found = listenerIn(words.join(' ')) ?? (port === undefined ? undefined : { port })
+  if (found !== undefined)
+    account.name(
+      line,
+      'none',
+      `Muster takes ${found.port} for its port, sets PORT, and stops the service if that port does not open. If the guess is wrong, change \`port\``,
+    )
+  return found
+}
+
+/** The agent sets PORT to `port`. */
+export function withoutPort(variables: Variables, port: number | undefined): Variables {
+  const { PORT, ...others } = variables
+  return PORT === String(port) ? others : variables
+}

@@ -1,0 +1,381 @@
+/** The programs of a supervisord.conf as services of Muster. */
+import { dirname, resolve } from 'node:path'
+import { shellQuote } from '../../../base/tools/index.ts'
+import { Account, type LeftOut, type Line, Refusal, row } from './account.ts'
+import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
+import {
+  checkFilesOfRoot,
+  commandOf,
+  filesLike,
+  guessPort,
+  serviceName,
+  stopSignalOf,
+  userForFile,
+  userOf,
+  type Variables,
+  withoutPort,
+} from './service-settings.ts'
+import {
+  iniLinesOf,
+  isOn,
+  numberIn,
+  variablesIn,
+  withExpansions,
+  wordsOfCommand,
+} from './supervisord-file.ts'
+
+const PROCESSES_MAX = 100
+const SECONDS_MAX = 86_400
+
+const UMASK = row(
+  'umask',
+  'behaviour',
+  "The program gets the agent's umask. To set another, begin its `command` with: umask MASK && exec",
+)
+
+/** The keys that Muster knows, but does not carry over, by the kind of their section. */
+const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
+  program: [
+    UMASK,
+    row(
+      'std(out|err)_(logfile|syslog|events_enabled)',
+      'behaviour',
+      "The output goes to the service's log instead. Read it with muster logs, or copy it with `log.ship`",
+    ),
+    row('priority', 'none', 'Muster starts and stops all services at the same time'),
+    row('startsecs', 'none', 'A service counts as started when its `port` opens, or else at once'),
+    row(
+      'killasgroup',
+      'none',
+      'When the program has ended, Muster kills the processes that it has left behind',
+    ),
+  ],
+  group: [row('priority', 'none', 'Muster starts and stops all services at the same time')],
+  supervisord: [
+    UMASK,
+    row(
+      'minfds minprocs',
+      'behaviour',
+      "The programs get the agent's limits. To set others, begin a `command` with prlimit",
+    ),
+  ],
+  eventlistener: [
+    row(
+      '.+',
+      'behaviour',
+      'Muster sends no such events, so this listener is left out. `finish.command` runs after each end of a service',
+    ),
+  ],
+  'fcgi-program': [
+    row(
+      '.+',
+      'behaviour',
+      'Muster opens no socket for a program, so this one is left out. Let it open its port itself',
+    ),
+  ],
+}
+
+/** Lines that are only about supervisord itself or about its log files, or for which Muster does the same. */
+const SAME = new RegExp(
+  `^(${[
+    String.raw`(unix_http_server|inet_http_server|supervisorctl|rpcinterface:[^\]]*)\].+=.*`,
+    String.raw`supervisord\](logfile\w*|loglevel|pidfile|nodaemon|silent|nocleanup|childlogdir|strip_ansi|identifier)=.*`,
+    String.raw`(supervisord|program:[^\]]*)\]umask=0*22`,
+    String.raw`program:[^\]]*\](redirect_stderr|std(out|err)_logfile_(maxbytes|backups))=.*`,
+    String.raw`program:[^\]]*\]std(out|err)_logfile=(auto|none|/dev/(null|stdout|stderr|fd/[12]))`,
+    String.raw`program:[^\]]*\](std(out|err)_(syslog|events_enabled)=false|killasgroup=true)`,
+  ].join('|')})$`,
+  'is',
+)
+
+interface Reading {
+  readonly account: Account
+  readonly host: Host
+  /** The user who has probably started supervisord. Undefined for root. */
+  readonly starter: () => string | undefined
+  /** Takes all lines with this key. @returns the last one, which counts */
+  readonly last: (section: string, key: string) => Line | undefined
+}
+
+/** What programs inherit from `[supervisord]`. */
+interface Inherited {
+  readonly user: string | undefined
+  readonly cwd: string | undefined
+  readonly env: Variables
+}
+
+/** Takes over the programs of supervisord, also those in the files of `[include]`. */
+export function importSupervisord(file: SourceFile, host: Host): Imported {
+  const own = new Account(iniLinesOf(file))
+  const included = own.take(({ section, key }) => section === 'include' && key === 'files').at(-1)
+  const more = own.convert(included, (_, line) => includedFiles(readingOf(own, file, host), line)) ?? []
+  const lines = [...own.take(() => true), ...more.flatMap(iniLinesOf)]
+  const account = new Account(
+    lines.filter(({ section, key, value }) => !SAME.test(`${section}]${key}=${value}`)),
+  )
+  const reading = readingOf(account, file, host)
+  const inherited = inheritedOf(reading)
+  const groups = groupsOf(account)
+  const services = new Map<string, Settings>()
+  const stopped = new Set<string>()
+  for (const section of new Set(
+    lines.map(line => line.section).filter(name => name.startsWith('program:')),
+  )) {
+    const program = section.slice('program:'.length).trim()
+    const group = groups.get(program) ?? program
+    const first = lines.find(line => line.section === section) as Line
+    for (const [name, settings] of processesOf(
+      reading,
+      first,
+      { program_name: program, group_name: group },
+      inherited,
+    )) {
+      if (services.has(name))
+        account.name(first, 'refused', `Two programs would be called ${name}. Rename one`)
+      services.set(name, settings)
+      stopped.add(shellQuote(`${group}:*`))
+    }
+  }
+  if ([...services.values()].some(({ user }) => user === undefined))
+    checkFilesOfRoot(
+      account,
+      [file, ...more].map(({ path }) => path),
+      host,
+    )
+  const differences = [...own.close(() => []), ...account.close(({ section }) => leftOutIn(section))]
+  if (services.size === 0 && differences.every(({ effect }) => effect !== 'refused'))
+    differences.push({
+      path: file.path,
+      line: undefined,
+      text: '',
+      effect: 'refused',
+      advice: 'This file has no program that starts by itself',
+    })
+  const stop = `supervisorctl stop ${[...stopped].join(' ')} # then remove them from its files, or the next boot starts them`
+  return { services, stopCommands: [stop], secrets: account.secrets, differences }
+}
+
+function readingOf(account: Account, { path }: SourceFile, host: Host): Reading {
+  return {
+    account,
+    host,
+    starter: () => userForFile(account, path, host, 'behaviour'),
+    last: (section, key) => account.take(line => line.section === section && line.key === key).at(-1),
+  }
+}
+
+function leftOutIn(section: string): readonly LeftOut[] {
+  return Object.entries(LEFT_OUT).find(([kind]) => section.split(':')[0] === kind)?.[1] ?? []
+}
+
+function includedFiles(reading: Reading, line: Line): SourceFile[] {
+  const { account, host } = reading
+  const patterns = expand(line, host, environmentFor(reading, line, {}))
+    .split(/\s+/)
+    .filter(Boolean)
+  return patterns.flatMap(pattern => {
+    const paths = filesLike(resolve(dirname(line.path), pattern), host)
+    const files = paths.flatMap(path => {
+      const text = host.readFile(path)
+      return text === undefined ? [] : { path, text }
+    })
+    if (files.length === 0) account.name(line, 'none', `No file is like ${pattern}`)
+    return files
+  })
+}
+
+function expand(
+  { path, value }: Line,
+  host: Host,
+  values: Readonly<Record<string, string | number>>,
+): string {
+  return withExpansions(value, { here: resolve(dirname(path)), host_node_name: host.name, ...values })
+}
+
+/**
+ * Returns the values for `%(ENV_NAME)s` in a line. supervisord inherits the variables of the user
+ * who starts it. Muster knows only the usual values, and the operator must accept them.
+ * @param given the variables that the file sets
+ */
+function environmentFor({ account, host, starter }: Reading, line: Line, given: Variables): Variables {
+  const values = new Map<string, string>()
+  for (const [found, name = ''] of line.value.matchAll(/%\(ENV_(\w+)\)s/g)) {
+    const isGiven = Object.hasOwn(given, name)
+    const value = isGiven ? given[name] : usualValueOf(name, starter() ?? 'root', host)
+    if (value === undefined) continue
+    values.set(`ENV_${name}`, value)
+    const advice = `Muster writes ${value} for ${found}. supervisord had that variable from whoever started it. If it had another value, write that there`
+    if (isGiven) account.secrets.push(value)
+    else account.name(line, 'behaviour', advice)
+  }
+  return Object.fromEntries(values)
+}
+
+function usualValueOf(name: string, user: string, host: Host): string | undefined {
+  if (name === 'HOME') return host.findAccount(user)?.home
+  if (name === 'PATH') return '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+  return /^(USER|LOGNAME)$/.test(name) ? user : undefined
+}
+
+function inheritedOf(reading: Reading): Inherited {
+  const { account, host, last } = reading
+  const read = <T>(key: string, convert: (value: string, line: Line) => T) =>
+    account.convert(last('supervisord', key), (_, line) =>
+      convert(expand(line, host, environmentFor(reading, line, {})), line),
+    )
+  return {
+    user: read('user', (value, line) => userOf(account, line, value, host)),
+    cwd: read('directory', absolute),
+    env: read('environment', variablesIn) ?? {},
+  }
+}
+
+/** Maps programs to their groups. Muster has no groups, but `supervisorctl` needs their names. */
+function groupsOf(account: Account): Map<string, string> {
+  const lines = account.take(({ section, key }) => section.startsWith('group:') && key === 'programs')
+  return new Map(
+    lines.flatMap(({ section, value }) =>
+      value.split(',').map(name => [name.trim(), section.slice('group:'.length)] as const),
+    ),
+  )
+}
+
+/** Returns a service for each process of a program. @param first the first line of its section */
+function processesOf(
+  reading: Reading,
+  first: Line,
+  names: { readonly program_name: string; readonly group_name: string },
+  inherited: Inherited,
+): [string, Settings][] {
+  const { account, host } = reading
+  const { section } = first
+  const last = (key: string) => reading.last(section, key)
+  const read = <T>(
+    line: Line | undefined,
+    convert: (value: string, line: Line) => T,
+    numbers = {},
+    env = inherited.env,
+  ) =>
+    account.convert(line, (_, given) => {
+      const values = { ...names, ...numbers, ...environmentFor(reading, given, env) }
+      return convert(expand(given, host, values), given)
+    })
+  const autostart = last('autostart')
+  if (autostart !== undefined && read(autostart, isOn) === false) {
+    account.take(line => line.section === section)
+    account.name(
+      autostart,
+      'none',
+      `The program ${names.program_name} is left out, because Muster starts all of its services. Go on starting it by hand`,
+    )
+    return []
+  }
+  const [command, environment, directory, processName] = [
+    'command',
+    'environment',
+    'directory',
+    'process_name',
+  ].map(last)
+  if (command === undefined)
+    account.name(first, 'refused', `The program ${names.program_name} has no command`)
+  const numprocs = read(last('numprocs'), value => numberIn(value, 1, PROCESSES_MAX)) ?? 1
+  const start = read(last('numprocs_start'), value => numberIn(value, 0, 1e6)) ?? 0
+  const userLine = last('user')
+  const name =
+    read(userLine, (value, line) => userOf(account, line, value, host)) ??
+    inherited.user ??
+    reading.starter()
+  const user = name === 'root' ? undefined : name
+  if (userLine !== undefined && user !== undefined)
+    account.name(
+      userLine,
+      'none',
+      'Unlike supervisord, Muster also sets HOME, USER and LOGNAME for this user',
+    )
+  const timeout = read(last('stopwaitsecs'), value => numberIn(value, 0, SECONDS_MAX))
+  const stop = {
+    signal: read(last('stopsignal'), value => stopSignalOf(value.toUpperCase())),
+    to: read(last('stopasgroup'), isOn) === true ? 'all' : undefined,
+    timeout: timeout === undefined ? undefined : `${timeout}s`, // both have the default 10 s
+  }
+  const restart = restartOf(account, first, last, read)
+  const ports = new Set<number>()
+  return Array.from({ length: numprocs }, (_, index) => {
+    const numbers = { process_num: start + index, numprocs }
+    const own = read(environment, variablesIn, numbers) ?? {}
+    const env = { ...inherited.env, ...own }
+    const words = read(command, wordsOfCommand, numbers, env) ?? []
+    // Several processes can share one port. Only the first one is checked there.
+    const guessed = command && guessPort(account, command, words, env)
+    const listener =
+      numprocs > 1 && guessed !== undefined && ports.has(guessed.port) ? undefined : guessed
+    if (listener !== undefined) ports.add(listener.port)
+    const given = read(processName, value => value, numbers, env) ?? ''
+    const fallback =
+      numprocs === 1 ? names.program_name : `${names.program_name}-${numbers.process_num}`
+    const isOwnName =
+      given.includes(names.program_name) &&
+      (numprocs === 1 || processName?.value.includes('%(process_num)') === true)
+    const settings = {
+      command: commandOf(words),
+      cwd: read(directory, absolute, numbers, env) ?? inherited.cwd ?? '/',
+      user,
+      no_new_privileges: user === undefined ? undefined : false,
+      ignore_sigpipe: true, // Python ignores it, and the children of supervisord inherit that
+      env: withoutPort(env, listener?.port),
+      ...listener,
+      restart,
+      stop,
+    }
+    return [serviceName(isOwnName ? given : fallback), settings]
+  })
+}
+
+function restartOf(
+  account: Account,
+  first: Line,
+  last: (key: string) => Line | undefined,
+  read: <T>(line: Line | undefined, convert: (value: string) => T) => T | undefined,
+): Settings {
+  const always = read(last('autorestart'), value =>
+    /^unexpected$/i.test(value) ? undefined : isOn(value),
+  )
+  const expected = read(last('exitcodes'), value =>
+    value.split(',').map(code => numberIn(code, 0, 255)),
+  ) ?? [0]
+  const success = expected.filter(status => status !== 0)
+  // A program that is never restarted needs no limit.
+  const retries =
+    always === false ? undefined : read(last('startretries'), value => numberIn(value, 0, 999_999))
+  if (always === false) {
+    const line = last('startretries')
+    if (line !== undefined)
+      account.name(
+        line,
+        'behaviour',
+        'With `restart.when: never`, Muster does not repeat a start that fails. To let it, write on-failure',
+      )
+    return { when: 'never', success }
+  }
+  if (retries === undefined)
+    account.name(
+      first.path,
+      'none',
+      'Unlike supervisord, Muster does not give up after 4 quick failures. To let it, set `restart.quarantine_after`',
+    )
+  const seconds =
+    retries === undefined
+      ? undefined
+      : (read(last('startsecs'), value => numberIn(value, 0, SECONDS_MAX)) ?? 1)
+  return {
+    success,
+    stop_on: always === true ? undefined : expected,
+    // supervisord waits 1 s, 2 s, 3 s … before it tries again.
+    ...(retries !== undefined && { min: '1s', stable: `${seconds}s`, quarantine_after: retries + 1 }),
+  }
+}
+
+function absolute(path: string): string {
+  if (!/^\/.*$/.test(path)) throw new Refusal('Write an absolute path')
+  return path
+}

@@ -1,0 +1,100 @@
+/** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the journal. */
+import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
+import { hintFor, messageOf, say } from '../../base/tools/index.ts'
+import { poolsIn } from '../../cluster/tags/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { Supervisor } from '../../host/supervisor/index.ts'
+import type { Overrides } from './overrides.ts'
+import type { Overview } from './overview.ts'
+import type { Replicas } from './replicas.ts'
+
+interface NameDeps {
+  readonly serf: Pick<Engine, 'members'>
+  readonly supervisor: Pick<Supervisor, 'services'>
+}
+
+interface CommandDeps extends NameDeps {
+  readonly overview: Overview
+  readonly overrides: Overrides
+  readonly state: Pick<SharedState, 'assertCanWrite'>
+  readonly journal: Pick<Journal, 'append'>
+}
+
+interface ScaleRequest {
+  readonly service: string
+  /** Undefined: `--auto`. */
+  readonly number?: number | undefined
+  readonly force?: boolean | undefined
+  readonly reason?: string | undefined
+  readonly user?: string | undefined
+}
+
+/** Returns the API's handlers that set and end a number by hand. */
+export function scaleCommands(deps: CommandDeps): Partial<Handlers> {
+  return {
+    'POST /v1/scale': request => runAndRecord(request, deps),
+    'DELETE /v1/scale': request => runAndRecord(request, deps),
+  }
+}
+
+/** Finds a service by its name, or by the name of its pool. */
+export function findReplicas(all: readonly Replicas[], name: string | undefined): Replicas | undefined {
+  const inPool = all.filter(({ pool }) => pool !== undefined && pool === name)
+  return all.find(replicas => replicas.name === name) ?? (inPool.length === 1 ? inPool[0] : undefined)
+}
+
+/** Like `findReplicas`. @throws NotFoundError */
+export function requireReplicas(
+  all: readonly Replicas[],
+  name: string,
+  { serf, supervisor }: NameDeps,
+): Replicas {
+  const found = findReplicas(all, name)
+  if (found !== undefined) return found
+  const names = all.map(replicas => replicas.name)
+  const others = names.length === 0 ? '' : say`. These have it: ${names}`
+  const exists =
+    supervisor.services().some(service => service.name === name) ||
+    serf.members().some(({ tags }) => poolsIn(tags).includes(name))
+  throw new NotFoundError(
+    exists
+      ? say`${name} has no \`scale\`, so each host runs its own number of it. To share one number, add \`scale: 3\` to the service on its hosts, and run muster apply there${others}`
+      : say`no host or balancer in the ring has \`scale\` for ${JSON.stringify(name)}${hintFor(name, names) || others}`,
+  )
+}
+
+async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
+  const { service, number, force, reason, user: actor = 'operator' } = request
+  const command = say`scale ${service} ${number ?? '--auto'}${force === true ? ' --force' : ''}`
+  const record = { kind: 'command', actor, command, reason } as const
+  try {
+    if (number !== undefined) deps.state.assertCanWrite()
+    const replicas = requireReplicas(await deps.overview.ask(service), service, deps)
+    assertAllowed(replicas, request)
+    deps.journal.append({ ...record, outcome: 'done' }) // before the records of its effects
+    await deps.overrides.set(replicas.name, number)
+    return { name: replicas.name, number }
+  } catch (failure) {
+    const refusal = messageOf(failure)
+    deps.journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
+    throw failure
+  }
+}
+
+/** @throws RefusedError */
+function assertAllowed(
+  { name, pool, max, hosts, lostHosts }: Replicas,
+  { number, force }: ScaleRequest,
+): void {
+  if (number === 0 && pool !== undefined && force !== true)
+    throw new RefusedError(
+      say`with 0 replicas, pool ${pool} answers no request, and no request starts one; nothing is changed. To do it anyway: muster scale ${name} 0 --force`,
+    )
+  // Each member can set a number, but only a balancer's own file may decide what its command costs.
+  if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)
+    throw new RefusedError(
+      say`${number} is above balancer.pools.${name}.scale.max, which is ${max}; nothing is changed. Raise that setting on the balancers first`,
+    )
+}

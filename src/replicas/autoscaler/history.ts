@@ -1,0 +1,34 @@
+import { count, say } from '../../base/tools/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { Replicas } from './replicas.ts'
+import { toSentence } from './sentences.ts'
+
+/** Writes each change of a number in force to the journal, with its reason. */
+export class NumberHistory {
+  readonly #journal: Pick<Journal, 'append'>
+  #numbers = new Map<string, number>()
+
+  constructor(journal: Pick<Journal, 'append'>) {
+    this.#journal = journal
+  }
+
+  /** The first number of a name is no change. */
+  note(all: readonly Replicas[]): void {
+    for (const { name: service, pool, number: after, why } of all) {
+      const before = this.#numbers.get(service) ?? after
+      if (before === after) continue
+      const what = say`${service}: ${before} → ${count(after, 'replica')}`
+      this.#journal.append({
+        kind: 'scale',
+        service,
+        pool,
+        what,
+        before,
+        after,
+        reason: toSentence(why),
+        why,
+      })
+    }
+    this.#numbers = new Map(all.map(({ name, number }) => [name, number]))
+  }
+}

@@ -1,0 +1,139 @@
+import { NotFoundError, type ReplicaUsage, type RequestOf } from '../../cluster/api/index.ts'
+import { type Clock, sumOf } from '../../base/tools/index.ts'
+import type { ServiceSpec, ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
+import { type ProcessorTimes, readBacklog, readLimit, readTimes } from './drivers/processor.ts'
+
+interface UsageDeps {
+  readonly clock: Clock
+  readonly supervisor: Pick<Supervisor, 'services'>
+  /** Returns the services of the configuration in force. */
+  readonly specs: () => readonly ServiceSpec[]
+  /** Returns the pids of each service, by its name. This reads all of /proc. */
+  readonly findProcesses: (services: readonly ServiceStatus[]) => Promise<Map<string, number[]>>
+}
+
+interface Replica {
+  readonly pids: readonly number[]
+  readonly cores: number
+  readonly times: ProcessorTimes
+}
+
+/** The serving replicas of a service at one moment. */
+interface Sample {
+  readonly atMs: number
+  readonly searchedAtMs: number
+  /** By the id of the instance. */
+  readonly replicas: ReadonlyMap<string, Replica>
+}
+
+type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
+
+/** All balancers that ask within this time get the same answer. */
+const SHARED_MS = 1_500
+/** A mean over a longer time would hide that traffic has just begun. */
+const SAMPLE_AGE_MS_MAX = 6_000
+/** New workers of a replica are found after this time, or when one has ended. */
+const SEARCH_EVERY_MS = 15_000
+
+/** Tells balancers how full this host's replicas are. Does nothing while nobody asks. */
+export class HostUsage {
+  readonly #deps: UsageDeps
+  /** By the name of the service. */
+  readonly #samples = new Map<string, Sample>()
+  readonly #shared = new Map<string, { readonly atMs: number; readonly answer: Promise<Measurement> }>()
+
+  constructor(deps: UsageDeps) {
+    this.#deps = deps
+  }
+
+  /** @throws NotFoundError */
+  answer(request: RequestOf<'GET /v1/usage'>): Promise<ReplicaUsage> {
+    const { clock, specs } = this.#deps
+    const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
+    const scale = scaleOf(request.service)
+    if (scale === undefined)
+      throw new NotFoundError(`this host has no \`scale\` for ${request.service}`)
+    for (const known of [this.#shared, this.#samples])
+      for (const service of known.keys()) if (scaleOf(service) === undefined) known.delete(service)
+    let shared = this.#shared.get(request.service)
+    if (shared === undefined || clock.nowMs() - shared.atMs >= SHARED_MS) {
+      shared = { atMs: clock.nowMs(), answer: this.#measure(request) }
+      this.#shared.set(request.service, shared)
+    }
+    const settings = { downAfterMs: scale.down_after, concurrency: scale.concurrency }
+    return shared.answer.then(measurement => ({ ...settings, ...measurement }))
+  }
+
+  /** Only serving replicas count. A start, or the end of a drain, says nothing about the cost of a request. */
+  async #measure({ service, withBacklog }: RequestOf<'GET /v1/usage'>): Promise<Measurement> {
+    const isServing = ({ name, spec, state }: ServiceStatus) =>
+      state === 'ready' && spec.scale !== undefined && (spec.replicaOf ?? name) === service
+    const serving = this.#deps.supervisor.services().filter(isServing)
+    const before = this.#samples.get(service)
+    const now = await this.#sample(serving, before)
+    this.#samples.set(service, now)
+    const elapsedMs = now.atMs - (before?.atMs ?? now.atMs)
+    // Containers that this agent cannot see count as idle. Then `doctor` asks for `concurrency`.
+    const loads = [...now.replicas].flatMap(([id, replica]) => {
+      const earlier = before?.replicas.get(id)?.times
+      const isKnown = earlier !== undefined && elapsedMs <= SAMPLE_AGE_MS_MAX
+      return isKnown ? loadOf(replica, earlier, elapsedMs) : []
+    })
+    const backlogs = (withBacklog ? serving : []).map(({ instance, spec, endpoint }) => {
+      const [pid] = now.replicas.get(instance?.id ?? '')?.pids ?? []
+      const port = spec.containerPort ?? endpoint?.port
+      return { count: pid === undefined || port === undefined ? 0 : readBacklog(pid, port) }
+    })
+    const backlog = sumOf(backlogs, 'count')
+    return {
+      measured: loads.length,
+      cpu: sumOf(loads, 'cpu'),
+      cpuWait: sumOf(loads, 'cpuWait'),
+      backlog,
+    }
+  }
+
+  async #sample(serving: readonly ServiceStatus[], before: Sample | undefined): Promise<Sample> {
+    const { clock, findProcesses } = this.#deps
+    const idOf = ({ instance }: ServiceStatus) => instance?.id ?? ''
+    if (before !== undefined && clock.nowMs() - before.searchedAtMs < SEARCH_EVERY_MS) {
+      const known = serving.flatMap(status => {
+        const replica = before.replicas.get(idOf(status))
+        return replica ? [[idOf(status), { ...replica, times: readTimes(replica.pids) }] as const] : []
+      })
+      if (known.length === serving.length && known.every(([, { times }]) => times.isComplete))
+        return { ...before, atMs: clock.nowMs(), replicas: new Map(known) }
+    }
+    const found = serving.length === 0 ? undefined : await findProcesses(serving)
+    const limited = serving.map(status => {
+      const pids = found?.get(status.name) ?? []
+      return { status, pids, limit: pids[0] === undefined ? undefined : readLimit(pids[0]) }
+    })
+    const replicas = limited.map(({ status, pids, limit }) => {
+      // A limit that replicas share is the size of their host. It shows as a wait.
+      const isOwn = limited.filter(other => other.limit?.cgroup === limit?.cgroup).length === 1
+      const cores = status.spec.cpus ?? (isOwn ? limit?.cores : undefined) ?? 1
+      return [idOf(status), { pids, cores, times: readTimes(pids) }] as const
+    })
+    return { atMs: clock.nowMs(), searchedAtMs: clock.nowMs(), replicas: new Map(replicas) }
+  }
+}
+
+/**
+ * Returns how full a replica was, from 0 to 1. On a busy host it never gets all its cores. But it is
+ * full all the same if it either runs or waits for a processor.
+ */
+export function loadOf(
+  { cores, times }: Omit<Replica, 'pids'>,
+  earlier: ProcessorTimes,
+  elapsedMs: number,
+) {
+  const run = Math.max(0, times.runMs - earlier.runMs) / elapsedMs
+  // Threads wait at the same time, so their waits do not add up.
+  const waitsMs = [...times.waitsMs].map(([thread, ms]) => ms - (earlier.waitsMs.get(thread) ?? ms))
+  const wait = Math.max(0, ...waitsMs) / elapsedMs
+  const cpu = Math.min(1, run / cores)
+  // Below one core, the replica also waits for its own limit. `cpu` has that time already.
+  const busy = Math.min(1, run / Math.max(1, cores) + wait)
+  return { cpu, cpuWait: Math.max(0, busy - cpu) }
+}

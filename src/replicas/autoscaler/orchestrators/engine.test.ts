@@ -1,0 +1,59 @@
+/** The decisions about an engine. test/slow has the real engines. */
+import { expect, test } from 'vitest'
+import { systemClock } from '../../../base/tools/index.ts'
+import type { WorkloadState } from '../../../balancer/providers/index.ts'
+import { EngineOrchestrator } from './engine.ts'
+
+const { signal } = new AbortController()
+
+function engineWith(first: Partial<WorkloadState> = {}) {
+  const world = { state: { name: 'service web', replicas: 2, ...first } as WorkloadState, nowMs: 0 }
+  const workload = {
+    observe: () => Promise.resolve(world.state),
+    scaleTo(replicas: number) {
+      world.state = { ...world.state, replicas }
+      return Promise.resolve()
+    },
+  }
+  const clock = { ...systemClock, nowMs: () => world.nowMs }
+  return { world, engine: new EngineOrchestrator(workload, 'web', clock) }
+}
+
+test.each([
+  [{ autoscaler: 'an autoscaler' }, 'scale-engine-taken'],
+  [{ deployment: 'a rolling update' }, 'scale-engine-waits'],
+])('no number is set against %o', async (state, code) => {
+  const { world, engine } = engineWith(state)
+  await engine.scaleTo(5, signal)
+  expect([world.state.replicas, engine.alert(5)?.code]).toEqual([2, code])
+})
+
+test.each([
+  [10_000, 2],
+  [600_000, 5],
+])(
+  'a tool that puts its own number back after %d ms leaves %d replicas after the fourth call',
+  async (afterMs, replicas) => {
+    const { world, engine } = engineWith()
+    for (let call = 0; call < 4; call++) {
+      world.nowMs += afterMs
+      world.state = { ...world.state, replicas: 2 }
+      await engine.scaleTo(5, signal)
+    }
+    expect(world.state.replicas).toBe(replicas)
+    world.nowMs += 600_000
+    await engine.scaleTo(5, signal)
+    expect(world.state.replicas).toBe(5)
+  },
+)
+
+test('changes by hand between calls that hold are no fight', async () => {
+  const { world, engine } = engineWith()
+  for (let round = 0; round < 4; round++) {
+    await engine.scaleTo(5, signal)
+    await engine.scaleTo(4, signal)
+    world.state = { ...world.state, replicas: 9 }
+  }
+  await engine.scaleTo(50, signal)
+  expect(world.state.replicas).toBe(50)
+})

@@ -1,0 +1,118 @@
+import { type Clock, messageOf } from '../../../base/tools/index.ts'
+import type { Workload, WorkloadState } from '../../../balancer/providers/index.ts'
+import type { ScalingAlert } from '../sentences.ts'
+import type { Orchestrator } from './orchestrator.ts'
+
+const LOOK_MS = 2_000
+/** One look may fail, for example while the engine elects a leader. */
+const QUIET_FAILURES = 1
+/** Argo CD and Flux put their number back within this time. A later change is a deploy, or an operator. */
+const REVERT_MS = 180_000
+const REVERTS_MAX = 3
+const COOLDOWN_MS = 600_000
+
+/**
+ * Sets the replicas of one pool in Swarm, Nomad or Kubernetes. It sets none while another autoscaler has them, while a
+ * deployment runs, or after somebody has undone three calls in a row.
+ */
+export class EngineOrchestrator implements Orchestrator {
+  readonly workload: Workload
+  readonly #pool: string
+  readonly #clock: Clock
+  readonly #abort = new AbortController()
+  #state: WorkloadState | undefined
+  #failures = 0
+  #problem = ''
+  /** Infinite during a look. */
+  #lookAtMs = 0
+  /** Rises when a call ends. A look that has begun before may have the old number. */
+  #calls = 0
+  #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
+  #reverts = 0
+  #cooldownUntilMs = 0
+
+  constructor(workload: Workload, pool: string, clock: Clock) {
+    this.workload = workload
+    this.#pool = pool
+    this.#clock = clock
+  }
+
+  /** Undefined while the engine does not answer. */
+  get state(): WorkloadState | undefined {
+    return this.#state
+  }
+
+  /** True if no call may be made now. */
+  get isHeld(): boolean {
+    const { autoscaler, deployment } = this.#state ?? {}
+    return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#cooldownUntilMs
+  }
+
+  /** Asks the engine in the background, if that is due. */
+  look(): void {
+    if (this.#clock.nowMs() < this.#lookAtMs) return
+    this.#lookAtMs = Number.POSITIVE_INFINITY
+    void this.#look().finally(() => {
+      this.#lookAtMs = this.#clock.nowMs() + LOOK_MS
+    })
+  }
+
+  async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
+    // A deployment may have begun since the last look.
+    const state = await this.workload.observe(signal)
+    this.#take(state)
+    if (this.isHeld) return
+    if (this.#lastSet !== undefined) this.#reverts = 0 // the last call has held
+    if (state.replicas !== replicas) await this.workload.scaleTo(replicas, signal)
+    // Nomad refuses a number if a deployment has just begun.
+    this.#state = await this.workload.observe(signal).catch(() => ({ ...state, replicas }))
+    this.#calls++
+    if (this.#state.replicas !== replicas) return
+    this.#lastSet = { replicas, atMs: this.#clock.nowMs(), wasRaise: replicas > state.replicas }
+  }
+
+  /** Another balancer makes the calls now. Its changes undo nothing. */
+  yieldTurn(): void {
+    this.#lastSet = undefined
+  }
+
+  /** @param wanted the number in force */
+  alert(wanted: number): ScalingAlert | undefined {
+    const pool = this.#pool
+    if (this.#failures > QUIET_FAILURES)
+      return { code: 'scale-engine-fails', pool, problem: this.#problem }
+    if (this.#state === undefined || !this.isHeld) return undefined
+    const { name: workload, replicas, autoscaler, deployment } = this.#state
+    const about = { pool, workload, replicas, wanted }
+    if (autoscaler !== undefined) return { code: 'scale-engine-taken', ...about, by: autoscaler }
+    if (deployment === undefined) return { code: 'scale-engine-undone', ...about }
+    return wanted === replicas ? undefined : { code: 'scale-engine-waits', ...about, by: deployment }
+  }
+
+  stop(): void {
+    this.#abort.abort()
+  }
+
+  async #look(): Promise<void> {
+    const calls = this.#calls
+    try {
+      const state = await this.workload.observe(this.#abort.signal)
+      if (calls === this.#calls) this.#take(state)
+    } catch (failure) {
+      this.#problem = messageOf(failure)
+      if (++this.#failures > QUIET_FAILURES) this.#state = undefined
+    }
+  }
+
+  #take(state: WorkloadState): void {
+    this.#state = state
+    this.#failures = 0
+    if (this.#lastSet === undefined) return
+    const nowMs = this.#clock.nowMs()
+    if (nowMs - this.#lastSet.atMs > REVERT_MS || state.deployment !== undefined) this.#reverts = 0
+    else if (state.replicas === this.#lastSet.replicas) return
+    else if (state.replicas > this.#lastSet.replicas && this.#lastSet.wasRaise) this.#reverts = 0
+    else if (++this.#reverts >= REVERTS_MAX) this.#cooldownUntilMs = nowMs + COOLDOWN_MS
+    this.#lastSet = undefined
+  }
+}

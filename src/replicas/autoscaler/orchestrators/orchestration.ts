@@ -1,0 +1,274 @@
+import { isDeepStrictEqual } from 'node:util'
+import * as z from 'zod'
+import {
+  type Clock,
+  formatAge,
+  type Log,
+  messageOf,
+  REPLICAS_MAX,
+  type Scope,
+  StateFile,
+  TickTimer,
+} from '../../../base/tools/index.ts'
+import { balancerViewIn, callersOf, callerTags, namedServers } from '../../../cluster/tags/index.ts'
+import type { NodeTags } from '../../../host/announce/index.ts'
+import type { BalancerStatus, ServerStatus } from '../../../balancer/haproxy/index.ts'
+import type { Journal } from '../../../base/journal/index.ts'
+import type { PoolScale } from '../../../balancer/pool/schema.ts'
+import type { Workload } from '../../../balancer/providers/index.ts'
+import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
+import type { Overrides } from '../overrides.ts'
+import type { Scaling } from '../scaling.ts'
+import type { ScalingAlert } from '../sentences.ts'
+import { EngineOrchestrator } from './engine.ts'
+import { FirstNumber } from './first-number.ts'
+import type { Orchestrator } from './orchestrator.ts'
+import { PoolCalls } from './pool-calls.ts'
+
+/** The last number of replicas, by pool. */
+const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
+
+interface OrchestrationDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly journal: Pick<Journal, 'append'>
+  readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
+  readonly overrides: Pick<Overrides, 'get' | 'onChange'>
+  /** Returns the settings of the balancer's pools in force. */
+  readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
+  readonly onSettings: (listener: () => void) => () => void
+  readonly status: () => Pick<BalancerStatus, 'pools'>
+  readonly orchestratorOf: (pool: string, command: string) => Orchestrator
+  /** Returns the workload of the pool's engine, as soon as its provider runs. */
+  readonly workloadOf: (pool: string) => Workload | undefined
+  /** The file that keeps the numbers for the next agent. */
+  readonly path: string
+}
+
+interface Pool {
+  readonly name: string
+  scale: PoolScale
+  readonly first: FirstNumber
+  readonly calls: PoolCalls
+  /** Only without `scale.command`. */
+  engine?: EngineOrchestrator | undefined
+  /** The engine's number at the last pass. */
+  engineReplicas?: number | undefined
+}
+
+const PASS_MS = 500
+
+/**
+ * Gives the number in force to the orchestrator of each pool that has `scale`. Of several balancers, one calls.
+ * Without such a pool it does nothing. docs/decisions/0028 has the reasons.
+ */
+export class Orchestration {
+  readonly #deps: OrchestrationDeps
+  readonly #startMs: number
+  readonly #file: StateFile<z.output<typeof SavedNumbers>>
+  readonly #timer: TickTimer
+  readonly #pools = new Map<string, Pool>()
+  readonly #running = new Map<AbortController, Promise<void>>()
+  /** The numbers in the file. */
+  #saved = new Map<string, number>()
+  #written: Promise<void> = Promise.resolve()
+  #announced = {}
+
+  private constructor(deps: OrchestrationDeps) {
+    this.#deps = deps
+    this.#startMs = deps.clock.nowMs()
+    this.#file = new StateFile(deps.path, SavedNumbers)
+    this.#timer = new TickTimer(deps.clock, () => this.#pass())
+  }
+
+  /** Never throws. */
+  static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
+    const orchestration = new Orchestration(deps)
+    const saved = await orchestration.#file.read().catch((failure: unknown) => {
+      deps.log.warn({ reason: messageOf(failure) }, 'cannot read the last numbers of replicas')
+      return undefined
+    })
+    orchestration.#saved = new Map(Object.entries(saved ?? {}))
+    const wake = () => orchestration.#timer.schedule(deps.clock.nowMs())
+    scope.defer(() => orchestration.stop())
+    scope.defer(deps.onSettings(wake))
+    scope.defer(deps.scaling.onChange(wake))
+    scope.defer(deps.overrides.onChange(wake))
+    wake()
+    return orchestration
+  }
+
+  alerts(): ScalingAlert[] {
+    const nowMs = this.#deps.clock.nowMs()
+    return [...this.#pools.values()].flatMap(
+      ({ calls, engine }) => engine?.alert(calls.number) ?? calls.alert(nowMs) ?? [],
+    )
+  }
+
+  /** Kills the calls that run, and leaves the next ones to other balancers. Can be called twice. */
+  async stop(): Promise<void> {
+    this.#timer.stop()
+    for (const call of this.#running.keys()) call.abort('killed, because the agent ends')
+    await Promise.all([...this.#running.values(), this.#written])
+    for (const { engine } of this.#pools.values()) engine?.stop()
+    this.#pools.clear()
+    this.#announce()
+  }
+
+  #pass(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    this.#configure(nowMs)
+    if (this.#pools.size > 0) {
+      this.#decide(nowMs)
+      this.#timer.schedule(nowMs + PASS_MS)
+    }
+    this.#announce()
+  }
+
+  #announce(): void {
+    const nowMs = this.#deps.clock.nowMs()
+    const found = [...this.#pools.values()].filter(pool => canCall(pool) && pool.first.isFound(nowMs))
+    const own = callerTags(new Map(found.map(({ name, calls }) => [name, calls.own])))
+    if (!isDeepStrictEqual(own, this.#announced)) this.#deps.tags.setScaleTags('orchestration', own)
+    this.#announced = own
+  }
+
+  #configure(nowMs: number): void {
+    const settings = this.#deps.pools()
+    for (const [name, { engine }] of this.#pools) {
+      if (settings[name]?.scale) continue
+      engine?.stop()
+      this.#pools.delete(name)
+    }
+    for (const [name, { scale }] of Object.entries(settings)) {
+      if (scale === null) continue
+      const pool: Pool = this.#pools.get(name) ?? {
+        name,
+        scale,
+        first: new FirstNumber(this.#saved.get(name), this.#startMs, nowMs),
+        calls: new PoolCalls(name, this.#deps.serf.local().name),
+      }
+      if (pool.scale.command !== scale.command || pool.scale.timeout !== scale.timeout)
+        pool.calls.reset()
+      pool.scale = scale
+      this.#pools.set(name, pool)
+      this.#followEngine(pool, nowMs)
+    }
+  }
+
+  #followEngine(pool: Pool, nowMs: number): void {
+    const { clock, scaling, overrides, workloadOf } = this.#deps
+    const { name, scale, first, calls } = pool
+    const workload = scale.command === undefined ? workloadOf(name) : undefined
+    if (workload !== pool.engine?.workload) {
+      pool.engine?.stop()
+      pool.engine = workload && new EngineOrchestrator(workload, name, clock)
+      pool.engineReplicas = undefined
+      calls.reset()
+    }
+    const { engine, engineReplicas: before } = pool
+    engine?.look()
+    if (!calls.isCaller) engine?.yieldTurn()
+    if (engine?.state === undefined) return
+    const { replicas, autoscaler } = engine.state
+    pool.engineReplicas = replicas
+    if (before === undefined) first.take(replicas, nowMs)
+    // Replicas that somebody else has started stay for `down_after`, as those do that the traffic has needed.
+    const isForeign = before === undefined || (replicas > before && replicas > calls.number)
+    if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
+      scaling.raiseTo(name, replicas)
+  }
+
+  #decide(nowMs: number): void {
+    const { serf, scaling, overrides, status } = this.#deps
+    const self = serf.local().name
+    const others = serf.members().filter(({ name, status }) => name !== self && status === 'alive')
+    const statuses = status().pools
+    const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
+    for (const pool of this.#pools.values()) {
+      const { name, scale, first, calls, engine } = pool
+      if (!canCall(pool) || (engine !== undefined && !first.isFound(nowMs))) continue
+      const all = statuses.find(found => found.name === name)?.servers ?? []
+      if (!first.isFound(nowMs)) {
+        const living = all.filter(server => isPresent(server) || server.state === 'entering')
+        // On a busy balancer, HAProxy gets its servers long after they were announced.
+        const announced = namedServers(others).filter(server => server.pool === name)
+        first.observe(Math.max(living.length, announced.length), nowMs)
+        // A number from `muster scale` says nothing about the traffic.
+        if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
+        continue
+      }
+      const own = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
+      const wanted = Math.max(scale.min, own, ...others.map(member => wantedBy(member, name)))
+      // Any member can send any number, and a cloud bills by the machine. So nothing beats this balancer's `max`.
+      const number = Math.min(overrides.get(name) ?? wanted, scale.max)
+      numbers.set(name, number)
+      const view = { number, servers: all.filter(isPresent).length, others: callersOf(others, name) }
+      const told = engine?.state && { ...engine.state, isHeld: engine.isHeld }
+      if (calls.decide({ ...view, engine: told }, nowMs)) this.#begin(pool, number, view.servers)
+    }
+    this.#save(numbers)
+  }
+
+  #begin(pool: Pool, replicas: number, servers: number): void {
+    const abort = new AbortController()
+    const ended = this.#call(pool, replicas, servers, abort).finally(() => this.#running.delete(abort))
+    this.#running.set(abort, ended)
+  }
+
+  async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
+    const { clock, log, journal, orchestratorOf } = this.#deps
+    const { name, scale, calls, engine } = pool
+    const orchestrator = engine ?? orchestratorOf(name, scale.command ?? '')
+    const actor = engine === undefined ? 'scale.command' : 'scale'
+    const beganMs = clock.nowMs()
+    const limit = clock.after(scale.timeout, () =>
+      abort.abort(`killed after ${formatAge(scale.timeout)}, its scale.timeout`),
+    )
+    const problem = await orchestrator.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
+    limit.cancel()
+    calls.ended(replicas, problem, clock.nowMs())
+    if (problem === undefined && engine?.isHeld === true && engine.state?.replicas !== replicas) return // nothing was set
+    journal.append({
+      kind: 'command',
+      actor,
+      command: `scale ${name} ${replicas}`,
+      reason: `the pool had ${servers}`,
+      outcome: problem ?? 'done',
+      tookMs: Math.round(clock.nowMs() - beganMs),
+    })
+    const about = { pool: name, replicas }
+    const [done, failed] =
+      engine === undefined
+        ? ['scale.command has run', 'scale.command has failed']
+        : [`${engine.state?.name} is scaled`, 'the engine has refused the number']
+    if (problem === undefined) log.info({ ...about, servers }, done)
+    else log.warn({ ...about, problem }, `${failed}; the servers that run stay`)
+  }
+
+  #save(numbers: Map<string, number>): void {
+    if (isDeepStrictEqual(numbers, this.#saved)) return
+    this.#saved = numbers
+    this.#written = this.#file.write(Object.fromEntries(numbers)).catch((failure: unknown) => {
+      this.#deps.log.warn(
+        { reason: messageOf(failure) },
+        'cannot save the numbers of replicas; the next agent counts the servers instead',
+      )
+    })
+  }
+}
+
+function canCall({ scale, engine }: Pool): boolean {
+  return scale.command !== undefined || engine?.state !== undefined
+}
+
+function wantedBy({ tags }: SerfMember, pool: string): number {
+  return balancerViewIn(tags)?.wanted.get(pool) ?? 0
+}
+
+/** A server that is drained still exists. So a call would not replace it. */
+function isPresent({ state, liveness }: ServerStatus): boolean {
+  return state === 'ready' || (state === 'drain' && liveness === 'alive')
+}

@@ -1,0 +1,133 @@
+import type { Caller } from '../../../cluster/tags/index.ts'
+import type { ScalingAlert } from '../sentences.ts'
+import { CallSchedule } from './call-schedule.ts'
+
+/** All that a balancer knows about one pool at one moment. */
+export interface PoolView {
+  /** The number in force. */
+  readonly number: number
+  /** The servers that are not missing. */
+  readonly servers: number
+  /** The other alive balancers that can call the pool's orchestrator. */
+  readonly others: readonly Caller[]
+  /** Only with an engine, which tells its number. `isHeld`: no call may be made now. */
+  readonly engine?:
+    | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
+    | undefined
+}
+
+/** After this many failed calls in a row, it is the turn of another balancer. */
+const FAILURES_PER_RANK = 2
+/** A new caller waits until the others have heard of it, and it has heard of their last call. */
+const TAKEOVER_MS = 1_000
+/** Machines can take this long to start. */
+const MISSING_MS_MAX = 300_000
+/** A balancer that no longer calls cannot see that its command works again. So its alert ends by itself. */
+const OLD_FAILURE_MS = 3_600_000
+
+/** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
+export class PoolCalls {
+  readonly #pool: string
+  readonly #self: string
+  #schedule = new CallSchedule()
+  #view: PoolView = { number: 0, servers: 0, others: [] }
+  #failures = 0
+  #lastFailure:
+    | { readonly replicas: number; readonly problem: string; readonly atMs: number }
+    | undefined
+  #isCalling = false
+  #callerSinceMs: number | undefined
+  #missingSinceMs: number | undefined
+
+  constructor(pool: string, self: string) {
+    this.#pool = pool
+    this.#self = self
+  }
+
+  /** This balancer, as the others must see it. */
+  get own(): Caller {
+    const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
+    // A single balancer need not gossip each call.
+    return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
+  }
+
+  /** True if it is this balancer's turn to call. */
+  get isCaller(): boolean {
+    return this.#caller().name === this.#self
+  }
+
+  /** The number in force at the last decision. */
+  get number(): number {
+    return this.#view.number
+  }
+
+  /** @returns true if a call with `view.number` must begin now. Then `ended` must follow */
+  decide(view: PoolView, nowMs: number): boolean {
+    this.#view = view
+    this.#schedule.observe(view.number, view.servers, nowMs)
+    const isMissing = view.servers < (view.engine?.replicas ?? view.number)
+    this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined
+    if (this.#isCalling) return false
+    const caller = this.#caller()
+    if (caller.name !== this.#self || view.others.some(({ isCalling }) => isCalling)) {
+      // Old failures must not keep this balancer from its turn when the other one begins to fail.
+      if (caller.rank === 0) this.#failures = Math.min(this.#failures, FAILURES_PER_RANK)
+      this.#callerSinceMs = undefined
+      this.#schedule.forgetSuccess()
+      return false
+    }
+    this.#callerSinceMs ??= nowMs
+    if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
+    if (view.engine !== undefined) {
+      // An engine replaces lost replicas itself. Only its number counts.
+      if (view.engine.replicas === view.number) this.#lastFailure = undefined
+      if (view.engine.isHeld || view.engine.replicas === view.number) return false
+      this.#schedule.forgetSuccess()
+    }
+    if (!this.#schedule.isDue(nowMs)) return false
+    this.#schedule.began()
+    this.#isCalling = true
+    return true
+  }
+
+  /** @param problem undefined if the call has succeeded */
+  ended(replicas: number, problem: string | undefined, nowMs: number): void {
+    this.#isCalling = false
+    this.#schedule.ended(replicas, problem === undefined, nowMs)
+    this.#failures = problem === undefined ? 0 : this.#failures + 1
+    this.#lastFailure = problem === undefined ? undefined : { replicas, problem, atMs: nowMs }
+  }
+
+  /** The operator has changed the command. The new one is called at once. */
+  reset(): void {
+    this.#failures = 0
+    this.#lastFailure = undefined
+    this.#callerSinceMs = undefined
+    this.#schedule = new CallSchedule()
+  }
+
+  alert(nowMs: number): ScalingAlert | undefined {
+    const pool = this.#pool
+    const about = { pool, caller: this.#caller().name }
+    const { number, servers, engine } = this.#view
+    if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
+      const { replicas, problem } = this.#lastFailure
+      if (engine !== undefined) return { code: 'scale-engine-fails', pool, problem }
+      return { code: 'scale-command-failed', ...about, replicas, problem }
+    }
+    const forMs = nowMs - (this.#missingSinceMs ?? nowMs)
+    if (forMs < MISSING_MS_MAX) return undefined
+    if (engine === undefined)
+      return { code: 'scale-servers-missing', ...about, replicas: number, servers, forMs }
+    const { name: workload, replicas } = engine
+    return { code: 'scale-engine-missing', pool, workload, replicas, wanted: number, servers, forMs }
+  }
+
+  #caller(): Caller {
+    const isBefore = (a: Caller, b: Caller) => (a.rank === b.rank ? a.name < b.name : a.rank < b.rank)
+    return this.#view.others.reduce(
+      (first, other) => (isBefore(other, first) ? other : first),
+      this.own,
+    )
+  }
+}

@@ -1,0 +1,88 @@
+import * as z from 'zod'
+import { type Clock, REPLICAS_MAX, type Scope } from '../../base/tools/index.ts'
+import { peerOf } from '../../cluster/tags/index.ts'
+import type { SharedState, Table } from '../../cluster/state/index.ts'
+import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
+import type { ServiceSpec } from '../../host/supervisor/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+
+/** After this node has lost the `scale` of a name, it watches for this long whether all other members lose it, too. */
+const REMOVAL_MS = 60_000
+
+interface OverridesDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly state: SharedState
+}
+
+/** The numbers that operators have set with `muster scale`. They are a table of the shared state. */
+export class Overrides {
+  readonly #deps: OverridesDeps
+  readonly #table: Table<number>
+  #ownNames: readonly string[]
+  /** Maps each name that has lost its `scale` on this node to the end of `REMOVAL_MS`. */
+  readonly #removedUntilMs = new Map<string, number>()
+
+  /** @param ownNames see `scaledNamesIn` */
+  constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
+    this.#ownNames = ownNames
+    this.#deps = deps
+    this.#table = deps.state.table('scale', z.int().min(0).max(REPLICAS_MAX))
+    scope.defer(deps.serf.onChange(() => this.#forgetRemoved()))
+  }
+
+  /** Returns the number that is set by hand for a service, or for a pool with `scale`. */
+  get(name: string): number | undefined {
+    return this.#table.get(name)?.value
+  }
+
+  /** @returns a function that removes the listener */
+  onChange(listener: () => void): () => void {
+    return this.#table.onChange(() => listener())
+  }
+
+  /** @param number undefined for `--auto` @throws the errors of `Table.set` */
+  set(name: string, number: number | undefined): Promise<void> {
+    return number === undefined ? this.#table.delete(name) : this.#table.set(name, number)
+  }
+
+  /** Ends the number of a name when the last member has removed its `scale`. */
+  configure(ownNames: readonly string[]): void {
+    const untilMs = this.#deps.clock.nowMs() + REMOVAL_MS
+    for (const name of this.#ownNames) this.#removedUntilMs.set(name, untilMs)
+    for (const name of ownNames) this.#removedUntilMs.delete(name)
+    this.#ownNames = ownNames
+    this.#forgetRemoved()
+  }
+
+  #forgetRemoved(): void {
+    for (const [name, untilMs] of this.#removedUntilMs) {
+      if (this.#deps.clock.nowMs() > untilMs) this.#removedUntilMs.delete(name)
+      else if (this.get(name) !== undefined && !this.#isScaledElsewhere(name))
+        void this.#table.delete(name)
+    }
+  }
+
+  #isScaledElsewhere(name: string): boolean {
+    const { serf } = this.#deps
+    const others = serf.members().filter(member => member.name !== serf.local().name)
+    return others.map(peerOf).some(({ shares, balancer }) => {
+      // A balancer wants replicas also for the pool of a service. That wish ends with the service's hosts.
+      return shares.has(name) || balancer?.wanted.has(name) === true
+    })
+  }
+}
+
+/** Returns the names of the services and pools that have `scale` on this node. */
+export function scaledNamesIn({
+  services,
+  balancer,
+}: {
+  readonly services: readonly ServiceSpec[]
+  readonly balancer?: BalancerSettings | undefined
+}): string[] {
+  return [
+    ...services.filter(({ scale }) => scale !== undefined).map(({ name }) => name),
+    ...Object.entries(balancer?.pools ?? {}).flatMap(([name, { scale }]) => (scale ? name : [])),
+  ]
+}

@@ -1,0 +1,98 @@
+import type { OwnScale } from '../../cluster/api/index.ts'
+import { peerOf } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { Demand } from './demand.ts'
+import type { Overrides } from './overrides.ts'
+import { type Replicas, type ReplicaSources, replicasIn } from './replicas.ts'
+
+interface OverviewDeps {
+  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+  readonly overrides: Pick<Overrides, 'get'>
+  readonly completeDeploys: { writerOf(service: string): string | undefined }
+  /** Undefined if this node is no balancer. */
+  readonly demands: (() => readonly Demand[]) | undefined
+  readonly problems: () => readonly Problem[]
+}
+
+/** Says why this host starts no replica of a service. */
+interface Problem {
+  readonly service: string
+  readonly detail?: string | undefined
+}
+
+/** Short, because a person waits, and the tags have the numbers anyway. */
+const ANSWER_MS_MAX = 1_500
+
+/** Shows any node how many replicas there are, where, and why. It reads the tags, and asks others for the rest. */
+export class Overview {
+  readonly #deps: OverviewDeps
+
+  constructor(deps: OverviewDeps) {
+    this.#deps = deps
+  }
+
+  /** Returns the things that only this node knows, for other agents. */
+  own(): OwnScale {
+    const { demands, problems } = this.#deps
+    const details = problems().flatMap(({ service, detail }) => (detail ? { service, detail } : []))
+    return { demands: demands?.() ?? [], problems: details }
+  }
+
+  /** Returns what this node knows without asking others. */
+  known(): Replicas[] {
+    return replicasIn(this.#sources())
+  }
+
+  /**
+   * Like `known`, but asks the balancers for the traffic, and hosts why their starts fail. Never throws.
+   * @param name the service or pool that matters. Default: all
+   */
+  async ask(name = ''): Promise<Replicas[]> {
+    const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
+    const { answers } = await this.#deps.peers.askEach(
+      this.#nodesToAsk(name),
+      'GET /v1/own-scale',
+      {},
+      options,
+    )
+    const own = this.#sources()
+    const others = [...answers.values()].flatMap(({ demands }) => demands)
+    return replicasIn({
+      ...own,
+      demands: this.#deps.demands?.() ?? others,
+      detailOf: (host, service) =>
+        own.detailOf(host, service) ?? detailIn(answers.get(host)?.problems, service),
+    })
+  }
+
+  #sources(): ReplicaSources {
+    const { serf, overrides, completeDeploys, demands, problems } = this.#deps
+    return {
+      members: serf.members().map(peerOf),
+      demands: demands?.() ?? [],
+      overrideOf: name => overrides.get(name),
+      deployerOf: service => completeDeploys.writerOf(service),
+      detailOf: (host, service) =>
+        host === serf.local().name ? detailIn(problems(), service) : undefined,
+    }
+  }
+
+  /** Returns the hosts whose starts fail, and the balancers unless this node is one. */
+  #nodesToAsk(name: string): string[] {
+    const { serf, demands } = this.#deps
+    const balancers = this.#sources().members.filter(
+      ({ status, balancer }) => demands === undefined && status === 'alive' && balancer?.wanted.size,
+    )
+    const failing = this.known()
+      .filter(replicas => ['', replicas.name, replicas.pool].includes(name))
+      .flatMap(({ hosts }) => hosts)
+      .filter(({ obstacle }) => obstacle === 'no-image' || obstacle === 'starts-fail')
+    return [...balancers, ...failing].map(node => node.name).filter(node => node !== serf.local().name)
+  }
+}
+
+function detailIn(problems: readonly Problem[] | undefined, service: string): string | undefined {
+  return problems?.find(problem => problem.service === service)?.detail
+}

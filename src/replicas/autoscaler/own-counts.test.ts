@@ -1,0 +1,32 @@
+import { expect, test } from 'vitest'
+import { NO_REQUESTS, type PoolSample } from '../../balancer/metrics/index.ts'
+import { ownCountsOf } from './own-counts.ts'
+
+const countsOf = (pool: Partial<PoolSample>, servers: { open: number; tunnels: number }[] = []) =>
+  ownCountsOf({ ...NO_REQUESTS, ...pool }, servers, { spanMs: 2_000, concurrency: 4 })
+
+test('tunnels are not in flight, and a client that gives up has failed', () => {
+  const pool = { requests: 30, answers: 18, errors: 2, clientAborts: 2, open: 10, queued: 1, ready: 2 }
+  expect(countsOf(pool, [{ open: 9, tunnels: 5 }])).toEqual({
+    arrived: 15,
+    good: 8,
+    failed: 2,
+    inFlight: 5,
+    excess: 0,
+    queued: 1,
+    tunnels: 5,
+    ready: 2,
+  })
+})
+
+test("an old worker's connections count like tunnels", () => {
+  expect(countsOf({ openInOldWorkers: 3 })).toMatchObject({ inFlight: 0, tunnels: 3 })
+})
+
+test('requests that pile up on one server are an excess, but its tunnels are not, nor requests that wait for a server', () => {
+  const servers = [
+    { open: 62, tunnels: 10 },
+    { open: 1, tunnels: 0 },
+  ]
+  expect(countsOf({ open: 73, waiting: 10 }, servers)).toMatchObject({ inFlight: 63, excess: 48 })
+})

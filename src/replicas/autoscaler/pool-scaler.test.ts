@@ -1,0 +1,127 @@
+import { expect, test } from 'vitest'
+import { shareTags } from '../../cluster/tags/index.ts'
+import { emptyShare, type Share } from '../../cluster/tags/share.ts'
+import type { ReplicaUsage } from '../../cluster/api/index.ts'
+import { PoolScaler } from './pool-scaler.ts'
+import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+
+const WEB: ScaledSettings = { scale: null, max_connections: null, mode: 'http', sticky: null }
+const NOTHING = { arrived: 0, good: 0, failed: 0, inFlight: 0, excess: 0, queued: 0, tunnels: 0 }
+const USAGE: ReplicaUsage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait: 0, backlog: 0 }
+
+function host(
+  name: string,
+  share: Partial<Share> = {},
+  service = 'web',
+  status: 'alive' | 'failed' = 'alive',
+) {
+  const tags = shareTags(
+    service,
+    emptyShare({ min: 1, max: 12, pool: 'web', serving: 1, room: 5, ...share }),
+  )
+  return { name, status, tags }
+}
+
+function scalerOf(members = [host('a'), host('b')], settings = WEB): PoolScaler {
+  return new PoolScaler(scaledPoolsOf({ web: settings }, members)[0] as ScaledPool)
+}
+
+function run(scaler: PoolScaler, seconds: number, own: object, eachSecond: () => void = () => {}) {
+  for (let second = 0; second < seconds; second++) {
+    eachSecond()
+    scaler.step({ ...NOTHING, ready: 2, ...own }, { isDeploying: false })
+  }
+  return scaler.demand()
+}
+
+test('a balancer scales only pools that it has, and only services with a range', () => {
+  const members = [host('a', { pool: 'other' }), host('b', { min: 3, max: 3 }, 'fixed')]
+  expect(scaledPoolsOf({ web: WEB }, members)).toEqual([])
+})
+
+test('the highest limits of the living hosts count, and those of failed hosts only if none lives', () => {
+  const failed = host('c', { min: 9, max: 30 }, 'web', 'failed')
+  const members = [host('a', { min: 3, max: 4 }), host('b'), failed]
+  expect(scaledPoolsOf({ web: WEB }, members)).toMatchObject([{ min: 3, max: 12 }])
+  expect(scaledPoolsOf({ web: WEB }, [failed])).toMatchObject([{ min: 9, max: 30 }])
+})
+
+test('a second scale for one pool is named', () => {
+  expect(scalerOf([host('a'), host('b', {}, 'api')]).alerts(10_000)).toEqual([
+    { code: 'scale-conflict', pool: 'web', first: 'api', services: ['web'] },
+  ])
+  const scale = { min: 2, max: 2, down_after: 1_000, command: 'true', timeout: 1_000 }
+  expect(scalerOf([host('a')], { ...WEB, scale }).alerts(10_000)).toEqual([
+    { code: 'scale-conflict', pool: 'web', first: undefined, services: ['web'] },
+  ])
+})
+
+test("another balancer's traffic counts, until that balancer has been silent for 3 s", () => {
+  const scaler = scalerOf(undefined, { ...WEB, max_connections: 10 })
+  const half = { ...NOTHING, arrived: 40, good: 40, inFlight: 8 }
+  const both = run(scaler, 20, half, () => scaler.hearCounts('lb-2', half))
+  expect(both).toMatchObject({ requestsPerSecond: 80, need: expect.closeTo(1.76) })
+  expect(run(scaler, 2, half)).toMatchObject({ requestsPerSecond: 80 })
+  expect(run(scaler, 5, half)).toMatchObject({ requestsPerSecond: 40 })
+})
+
+test('the replicas of a silent host count like the others', () => {
+  const scaler = scalerOf()
+  const hear = () => scaler.hearUsage(new Map([['a', { ...USAGE, cpu: 0.5 }]]))
+  expect(run(scaler, 20, { arrived: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
+})
+
+test('hosts count as busy only if each one with room is', () => {
+  const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
+  const troublesWith = (third: Partial<Share>) => {
+    const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
+    const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
+    return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.troubles
+  }
+  expect(troublesWith({ room: 5 })).toEqual([])
+  expect(troublesWith({ room: 0 })).toEqual(['hosts-busy'])
+})
+
+test("a member's number is taken over once, so its echo does not keep the number up", () => {
+  const scaler = scalerOf()
+  scaler.hearUsage(new Map([['a', USAGE]]))
+  const echo = () => scaler.takeOver(new Map([['a', 8]]))
+  expect(run(scaler, 19, {}, echo)?.wanted).toBe(8)
+  expect(run(scaler, 2, {}, echo)?.wanted).toBe(1)
+})
+
+test('a waiting request ends a sleep before the next second', () => {
+  const scaler = scalerOf([host('a', { min: 0, serving: 0 })])
+  expect(run(scaler, 1, { ready: 0 })).toMatchObject({ wanted: 0, reason: { code: 'asleep' } })
+  expect([scaler.wake(), scaler.wake()]).toEqual([true, false])
+  expect(scaler.demand()).toMatchObject({ wanted: 1, reason: { code: 'woken' } })
+  expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(1)
+})
+
+test('requests wait while a replica of a pool with min: 0 starts, and not when a start has failed', () => {
+  const isStarting = (...shares: Partial<Share>[]) =>
+    scalerOf(shares.map((share, i) => host(`h${i}`, { min: 0, serving: 0, ...share }))).isStarting()
+  expect(isStarting({ starting: 1 }, {})).toBe(true)
+  expect(isStarting({}, {})).toBe(false)
+  expect(isStarting({ failed: 1 }, { starting: 1 })).toBe(false)
+})
+
+test('requests wait for the first server of a command until scale.timeout is over', () => {
+  const scale = { min: 0, max: 2, concurrency: 1, down_after: 600_000, timeout: 120_000 }
+  const scaler = scalerOf([], { ...WEB, scale })
+  run(scaler, 1, { ready: 0 })
+  expect(scaler.isStarting()).toBe(false)
+  scaler.wake()
+  run(scaler, 119, { ready: 0, inFlight: 1 })
+  expect(scaler.isStarting()).toBe(true)
+  run(scaler, 1, { ready: 0, inFlight: 1 })
+  expect(scaler.isStarting()).toBe(false)
+})
+
+test('a sticky pool sleeps only when nobody has clicked for 30 minutes', () => {
+  const scaler = scalerOf([host('a', { min: 0 })], { ...WEB, sticky: { source: true } })
+  expect(run(scaler, 1, { ready: 0 })?.wanted).toBe(0)
+  run(scaler, 1, { ready: 1, arrived: 1, good: 1 })
+  expect(run(scaler, 29 * 60, { ready: 1 })).toMatchObject({ wanted: 1, reason: { fallsInMs: 60_000 } })
+  expect(run(scaler, 60, { ready: 1 })?.wanted).toBe(0)
+})

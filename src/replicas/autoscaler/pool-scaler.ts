@@ -1,0 +1,209 @@
+import type { ReplicaUsage, RequestOf } from '../../cluster/api/index.ts'
+import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
+import type { Demand } from './demand.ts'
+import type { Counts, OwnCounts } from './own-counts.ts'
+import { type Advice, ScalingRule, type Second } from './rule.ts'
+import type { ScaledPool } from './scaled-pools.ts'
+import type { ScalingAlert } from './sentences.ts'
+
+/** The counts of another balancer, and the answers of hosts, are used for so many seconds. */
+const COUNTS_SECONDS_MAX = 3
+const USAGE_SECONDS_MAX = 5
+/** Hosts are asked once in so many seconds. Without traffic, only their settings are of interest. */
+const ASK_SECONDS = { busy: 2, quiet: 30 }
+/** The traffic counts as over after this time. */
+const QUIET_SECONDS = 10
+/** A host is busy if its replicas wait for a processor for this share of their time. */
+const BUSY_WAIT_SHARE = 0.25
+
+/** One scaled pool on one balancer: collects what others say, and feeds the rule. Pure. */
+export class PoolScaler {
+  pool: ScaledPool
+  readonly #rule = new ScalingRule()
+  /** Undefined before the first second. */
+  #advice: Advice | undefined
+  #seconds = 0
+  #usedAt = Number.NEGATIVE_INFINITY
+  #askedAt = Number.NEGATIVE_INFINITY
+  #isCrowded = false
+  readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
+  /** The last answer of each host. */
+  readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
+  /** The members whose number has been taken over. */
+  #known: ReadonlySet<string> = new Set()
+  /** The end of the last sleep. Undefined as soon as a server is up. */
+  #wokenAt: number | undefined
+
+  constructor(pool: ScaledPool) {
+    this.pool = pool
+  }
+
+  demand(): Demand | undefined {
+    return this.#advice && { pool: this.pool.name, service: this.pool.service, ...this.#advice }
+  }
+
+  concurrency(): number | undefined {
+    return this.#settings().concurrency
+  }
+
+  /**
+   * True while requests should wait for the first replica after a sleep. A host counts a start as failed after
+   * three crashes, or after `ready.timeout`. A command or an engine does not tell, so it gets `scale.timeout`.
+   */
+  isStarting(): boolean {
+    const { min, settings, shares } = this.pool
+    if (settings.scale !== null)
+      return (
+        this.#wokenAt !== undefined && (this.#seconds - this.#wokenAt) * 1_000 < settings.scale.timeout
+      )
+    const all = [...shares.values()]
+    return min === 0 && sumOf(all, 'starting') > 0 && sumOf(all, 'failed') === 0
+  }
+
+  /** @param holdMs how long a request can wait for a server */
+  alerts(holdMs: number): ScalingAlert[] {
+    const { name: pool, min, max, conflict } = this.pool
+    const hold =
+      min === 0 && max > 0 && holdMs === 0 ? ({ code: 'cannot-hold', pool } as const) : undefined
+    return [conflict, hold].filter(alert => alert !== undefined)
+  }
+
+  /**
+   * Takes over the number of each member once. So a balancer that starts removes no replica, and
+   * balancers do not keep each other's numbers up for ever.
+   * @param numbers by member
+   */
+  takeOver(numbers: ReadonlyMap<string, number>): void {
+    for (const [member, number] of numbers) if (!this.#known.has(member)) this.raiseTo(number)
+    this.#known = new Set([...this.#known, ...numbers.keys()])
+  }
+
+  /** Forgets the members that the ring has forgotten. */
+  keepMembers(names: ReadonlySet<string>): void {
+    this.#known = new Set([...this.#known].filter(name => names.has(name)))
+  }
+
+  /** Ends a sleep at once, because a request waits. @returns false if the pool did not sleep */
+  wake(): boolean {
+    if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
+    this.raiseTo(1)
+    this.#advice = { ...this.#advice, reason: { code: 'woken' } } // the request is not counted yet
+    this.#wokenAt = this.#seconds
+    return true
+  }
+
+  hearCounts(balancer: string, counts: Counts): void {
+    this.#otherCounts.set(balancer, { counts, at: this.#seconds })
+  }
+
+  hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
+    const { shares } = this.pool
+    for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
+    // While no host lives, the last settings stay.
+    for (const host of this.#usages.keys())
+      if (shares.size > 0 && !shares.has(host)) this.#usages.delete(host)
+  }
+
+  /** Returns the question for the hosts, if it is time for one. */
+  nextQuestion(): RequestOf<'GET /v1/usage'> | undefined {
+    const { service } = this.pool
+    const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
+    const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)
+    if (service === undefined || !isDue) return undefined
+    this.#askedAt = this.#seconds
+    return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
+  }
+
+  /** Lets one second pass. @param state.running the servers, with those whose checks fail */
+  step(own: OwnCounts, state: { isDeploying: boolean; running?: number }): void {
+    this.#seconds++
+    const ready = Math.max(own.ready, state.running ?? 0)
+    const counts = this.#withOthers(own)
+    if (isUsed(counts)) this.#usedAt = this.#seconds
+    if (counts.inFlight > ready) this.#isCrowded = true
+    else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
+    const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
+    const byHost = new Map(fresh.map(([host, { usage }]) => [host, usage]))
+    const { backlog, ...processors } = processorsOf(byHost, this.pool.shares)
+    const second = {
+      ...counts,
+      ...processors,
+      ready,
+      queued: counts.queued + backlog,
+      isDeploying: state.isDeploying,
+    }
+    const wasAsleep = this.#advice?.wanted === 0
+    this.#advice = this.#rule.step(second, this.#settings())
+    if (wasAsleep && this.#advice.wanted > 0) this.#wokenAt = this.#seconds
+    if (own.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
+  }
+
+  /** Takes a number as if the traffic had needed it just now. */
+  raiseTo(replicas: number): void {
+    const wanted = Math.min(replicas, this.pool.max)
+    this.#rule.raiseTo(wanted)
+    if (this.#advice !== undefined && wanted > this.#advice.wanted)
+      this.#advice = { ...this.#advice, wanted, reason: { code: 'traffic' } }
+  }
+
+  #withOthers(own: Counts): Counts {
+    for (const [balancer, { at }] of this.#otherCounts)
+      if (this.#seconds - at > COUNTS_SECONDS_MAX) this.#otherCounts.delete(balancer)
+    const all = [own, ...[...this.#otherCounts.values()].map(({ counts }) => counts)]
+    return {
+      arrived: sumOf(all, 'arrived'),
+      good: sumOf(all, 'good'),
+      failed: sumOf(all, 'failed'),
+      inFlight: sumOf(all, 'inFlight'),
+      excess: sumOf(all, 'excess'),
+      queued: sumOf(all, 'queued'),
+      tunnels: sumOf(all, 'tunnels'),
+    }
+  }
+
+  /** If hosts differ, the setting counts that gives more replicas. */
+  #settings() {
+    const { min, max, settings } = this.pool
+    const answers = [...this.#usages.values()].map(({ usage }) => usage)
+    const downAfterMs =
+      answers.length > 0 ? Math.max(...answers.map(usage => usage.downAfterMs)) : DOWN_AFTER_MS
+    const [concurrency] = answers.flatMap(usage => usage.concurrency ?? []).sort((a, b) => a - b)
+    return {
+      min,
+      max,
+      downAfterMs: settings.scale?.down_after ?? downAfterMs,
+      sleepAfterMs: settings.sticky === null ? 0 : STICKY_SESSION_MS,
+      concurrency: settings.scale?.concurrency ?? concurrency ?? settings.max_connections ?? undefined,
+    }
+  }
+}
+
+export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): boolean {
+  return arrived + good + failed + inFlight + tunnels > 0
+}
+
+/** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
+function processorsOf(
+  byHost: ReadonlyMap<string, ReplicaUsage>,
+  shares: ReadonlyMap<string, Share>,
+): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
+  const answers = [...byHost.values()]
+  const [measured, backlog] = [sumOf(answers, 'measured'), sumOf(answers, 'backlog')]
+  if (measured === 0) return { cpu: undefined, backlog }
+  const silent = [...shares].flatMap(([host, share]) => (byHost.has(host) ? [] : share))
+  const factor = 1 + sumOf(silent, 'serving') / measured
+  const isBusy = (host: string) => {
+    const { measured = 0, cpuWait = 0 } = byHost.get(host) ?? {}
+    return measured > 0 && cpuWait >= BUSY_WAIT_SHARE * measured
+  }
+  const withRoom = [...shares].flatMap(([host, { room }]) => (room > 0 ? host : []))
+  const areHostsBusy = withRoom.length > 0 && withRoom.every(isBusy)
+  return {
+    cpu: factor * sumOf(answers, 'cpu'),
+    cpuWait: factor * sumOf(answers, 'cpuWait'),
+    areHostsBusy,
+    backlog,
+  }
+}

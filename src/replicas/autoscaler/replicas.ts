@@ -1,0 +1,161 @@
+/** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
+import { count, ifKnown, say, sumOf } from '../../base/tools/index.ts'
+import { numberInForce } from '../placement/index.ts'
+import type { Peer, Share } from '../../cluster/tags/share.ts'
+import type { Demand } from './demand.ts'
+import { type ScaleReason, toSentence } from './sentences.ts'
+
+/** The replicas of one service, or of one pool whose replicas a command runs. */
+export interface Replicas {
+  readonly name: string
+  /** Undefined for a worker. */
+  readonly pool: string | undefined
+  readonly min: number
+  readonly max: number
+  /** The number in force. */
+  readonly number: number
+  readonly why: ScaleReason
+  readonly serving: number
+  readonly starting: number
+  /** The alive hosts of the service, by name. Empty if a command runs the replicas. */
+  readonly hosts: readonly ReplicaHost[]
+  /** The hosts that have failed, with their last shares. */
+  readonly lostHosts: readonly ReplicaHost[]
+  /** The node that says it has completed the last deploy. Undefined if no deploy is known. */
+  readonly deployedBy?: string | undefined
+  /** Undefined if no balancer has told it. */
+  readonly demand: Demand | undefined
+}
+
+export interface ReplicaHost extends Share {
+  readonly name: string
+  /** The words of the engine or of a replica that explain `obstacle`. */
+  readonly detail?: string | undefined
+}
+
+export interface ReplicaSources {
+  /** All members, also this node. */
+  readonly members: readonly Peer[]
+  readonly demands: readonly Demand[]
+  readonly overrideOf: (name: string) => number | undefined
+  readonly deployerOf: (service: string) => string | undefined
+  readonly detailOf: (host: string, service: string) => string | undefined
+}
+
+/** Lists the services and pools with `scale`, by name. */
+export function replicasIn(sources: ReplicaSources): Replicas[] {
+  const members = sources.members.filter(({ status }) => status !== 'left').sort(byName)
+  const services = new Set(members.flatMap(({ shares }) => [...shares.keys()]))
+  const pools = new Set(
+    sources.demands.flatMap(({ pool, service }) => (service === undefined ? pool : [])),
+  )
+  return [
+    ...[...services].map(name => ofService(name, { ...sources, members })),
+    ...[...pools].filter(pool => !services.has(pool)).flatMap(pool => ofPool(pool, sources) ?? []),
+  ].sort(byName)
+}
+
+/** Returns for example `web: 5 replicas (3 to 12). 140 requests/s need 4.6.` */
+export function replicasSentence({ name, min, max, number, serving, starting, why }: Replicas): string {
+  const limits = min < max ? ` (${min} to ${max})` : ''
+  const now =
+    serving === number ? '' : `, ${serving} serving${ifKnown`, ${starting || undefined} starting`}`
+  return say`${name}: ${count(number, 'replica')}${limits}${now}. ${toSentence(why)}.`
+}
+
+function ofService(name: string, sources: ReplicaSources): Replicas {
+  const { members, detailOf } = sources
+  const balancers = balancersOf(members)
+  const hostsThatAre = (wanted: Peer['status']) =>
+    members.flatMap(({ name: host, status, shares }): ReplicaHost[] => {
+      const share = status === wanted ? shares.get(name) : undefined
+      if (share === undefined) return []
+      // Balancers notice a lost host some seconds before gossip does.
+      const isDown =
+        share.pool !== undefined && balancers.length > 0 && balancers.every(view => view.isDown(host))
+      return [
+        { ...share, name: host, serving: isDown ? 0 : share.serving, detail: detailOf(host, name) },
+      ]
+    })
+  const [hosts, lostHosts] = [hostsThatAre('alive'), hostsThatAre('failed')]
+  const shares = hosts.length > 0 ? hosts : lostHosts
+  const pool = shares.find(share => share.pool !== undefined)?.pool
+  const override = sources.overrideOf(name)
+  const known = {
+    name,
+    pool,
+    min: Math.max(...shares.map(({ min }) => min)),
+    max: Math.max(...shares.map(({ max }) => max)),
+    number: numberInForce({ override, shares, balancers }),
+    demand: highestDemand(sources, pool),
+  }
+  const now = { serving: sumOf(hosts, 'serving'), starting: sumOf(hosts, 'starting'), hosts, lostHosts }
+  return { ...known, ...now, deployedBy: sources.deployerOf(name), why: reasonOf(known, sources) }
+}
+
+function ofPool(pool: string, sources: ReplicaSources): Replicas | undefined {
+  const demand = highestDemand(sources, pool)
+  if (demand === undefined) return undefined
+  const { min, max, ready } = demand
+  const wanted = Math.max(
+    demand.wanted,
+    ...balancersOf(sources.members).map(view => view.wanted.get(pool) ?? 0),
+  )
+  const known = {
+    name: pool,
+    pool,
+    min,
+    max,
+    number: Math.min(max, sources.overrideOf(pool) ?? wanted),
+    demand,
+  }
+  return {
+    ...known,
+    serving: ready,
+    starting: 0,
+    hosts: [],
+    lostHosts: [],
+    why: reasonOf(known, sources),
+  }
+}
+
+function reasonOf(
+  {
+    name,
+    pool = '',
+    min,
+    max,
+    number,
+    demand,
+  }: Pick<Replicas, 'name' | 'pool' | 'min' | 'max' | 'number' | 'demand'>,
+  { members, overrideOf }: ReplicaSources,
+): ScaleReason {
+  if (overrideOf(name) !== undefined) return { code: 'scale-by-hand', name }
+  if (min === max) return { code: 'scale-fixed' }
+  if (demand?.wanted === number) {
+    const { reason, need, requestsPerSecond } = demand
+    return { ...reason, code: `scale-${reason.code}`, need, requestsPerSecond } as ScaleReason
+  }
+  if (number === 0) return { code: 'scale-asleep' }
+  const wanting = members.filter(
+    ({ status, balancer }) => status === 'alive' && balancer?.wanted.has(pool),
+  )
+  if (wanting.length === 0) return { code: 'scale-unwatched' }
+  const highest = wanting.filter(({ balancer }) => (balancer?.wanted.get(pool) ?? 0) >= number)
+  return {
+    code: 'scale-wanted',
+    balancers: (highest.length > 0 ? highest : wanting).map(({ name }) => name),
+  }
+}
+
+function highestDemand({ demands }: ReplicaSources, pool: string | undefined): Demand | undefined {
+  return demands.filter(demand => demand.pool === pool).sort((a, b) => b.wanted - a.wanted)[0]
+}
+
+function balancersOf(members: readonly Peer[]) {
+  return members.flatMap(({ status, balancer }) => (status === 'alive' ? (balancer ?? []) : []))
+}
+
+function byName(a: { readonly name: string }, b: { readonly name: string }): number {
+  return a.name < b.name ? -1 : Number(a.name > b.name)
+}

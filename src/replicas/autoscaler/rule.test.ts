@@ -1,0 +1,327 @@
+import { describe, expect, test } from 'vitest'
+import { duringDeploy } from './demand.ts'
+import { seededRandom } from '../../base/tools/index.ts'
+import { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'
+
+const START_SECONDS = 10
+const TIMEOUT_SECONDS = 10
+
+/** A pool whose requests flow like water. A replica answers 20 a second. `lab/simulator/scaling` has single requests. */
+class Site {
+  rate = 80
+  /** Multiplies the processor time of a request, or the time for which it keeps a worker. */
+  weight = 1
+  /** Multiplies the wait for the database, and limits its answers a second. */
+  database = { slowness: 1, answersMax: Number.POSITIVE_INFINITY }
+  hasOnlyErrors = false
+  /** Clients repeat a failed request. */
+  retries = false
+  /** If set, so many clients each send a request when they have the last answer. */
+  clients: number | undefined
+  /** The processor time that each host has for its replicas. Only a host with a replica helps. */
+  hosts: { count: number; cores: number } | undefined
+  /** A new replica burns a core for this time. */
+  burnSeconds = 0
+  more: Partial<Second> = {}
+  settings: RuleSettings
+  advice!: Advice
+  readonly rule = new ScalingRule()
+  readonly #hasWorkers: boolean
+  readonly #random = seededRandom(1)
+  /** The seconds since each replica has begun to serve. */
+  #ages: number[]
+  #waiting = 0
+  #failed = 0
+
+  constructor(kind: 'node' | 'workers', settings: Partial<RuleSettings> = {}, replicas = 5) {
+    this.#hasWorkers = kind === 'workers'
+    this.settings = {
+      min: 2,
+      max: 40,
+      downAfterMs: 600_000,
+      concurrency: this.#hasWorkers ? 4 : undefined,
+      ...settings,
+    }
+    this.#ages = Array<number>(replicas).fill(1_000)
+    this.rule.raiseTo(replicas)
+  }
+
+  /** @returns the wanted number of each second */
+  run(seconds: number): number[] {
+    return Array.from({ length: seconds }, () => {
+      this.advice = this.rule.step({ ...this.#serve(), ...this.more }, this.settings)
+      const { wanted } = this.advice
+      this.#ages = Array.from(
+        { length: wanted },
+        (_, index) => (this.#ages[index] ?? -START_SECONDS) + 1,
+      )
+      return wanted
+    })
+  }
+
+  #serve(): Second {
+    const ready = this.#ages.filter(age => age >= 0).length
+    const cpuSeconds = this.#hasWorkers ? 0.005 : 0.05 * this.weight
+    const seconds = 0.2 * this.database.slowness * (this.#hasWorkers ? this.weight : 1)
+    const cores = this.hosts ? this.hosts.cores * Math.min(ready, this.hosts.count) : ready
+    const capacity = Math.min(
+      Math.min(ready, cores) / cpuSeconds,
+      this.#hasWorkers ? (4 * ready) / seconds : 1e9,
+    )
+    const answersMax = Math.min(capacity, this.database.answersMax)
+    const visitors = this.clients === undefined ? this.rate * (0.9 + 0.2 * this.#random.float()) : 0
+    const inLoop = Math.min(answersMax, (this.clients ?? 0) / seconds)
+    const arrived = visitors + inLoop + (this.retries ? (2 / 3) * this.#failed : 0)
+    if (this.hasOnlyErrors)
+      return { arrived, good: 0, failed: arrived, inFlight: 0, ready, cpu: 0.02 * ready }
+    const good = Math.min(answersMax, this.#waiting + arrived)
+    this.#failed = Math.max(
+      0,
+      this.#waiting + arrived - good - TIMEOUT_SECONDS * Math.max(answersMax, arrived / 4),
+    )
+    this.#waiting += arrived - good - this.#failed
+    const inFlight = this.clients ?? this.#waiting + good * seconds
+    const burning = this.#ages.filter(age => age >= 0 && age < this.burnSeconds).length
+    const cpu = Math.min(ready, good * cpuSeconds + 0.02 * ready + burning)
+    // The fuller the hosts are, the longer each replica waits for its turn.
+    const cpuWait = this.hosts
+      ? Math.max(0, (ready - cpu) * Math.min(1, (good * cpuSeconds) / cores) ** 2)
+      : 0
+    const areHostsBusy =
+      this.hosts !== undefined && ready >= this.hosts.count && cpuWait >= 0.25 * ready
+    return { arrived, good, failed: this.#failed, inFlight, ready, cpu, cpuWait, areHostsBusy }
+  }
+}
+
+function settled(kind: 'node' | 'workers', settings: Partial<RuleSettings> = {}): Site {
+  const site = new Site(kind, settings)
+  site.run(700)
+  expect(site.advice).toMatchObject({ wanted: 5, reason: { code: 'traffic' }, troubles: [] })
+  return site
+}
+
+const highest = (numbers: number[]) => Math.max(...numbers)
+const changesIn = (numbers: number[]) =>
+  numbers.filter((number, index) => index > 0 && number !== numbers[index - 1]).length
+
+describe.each(['node', 'workers'] as const)('%s', kind => {
+  test('steady traffic causes no change, whatever its rate', () => {
+    for (let rate = 40; rate < 120; rate += 7) {
+      const site = new Site(kind)
+      site.rate = rate
+      site.run(1_300)
+      expect(changesIn(site.run(1_800)), `${rate} requests/s`).toBeLessThanOrEqual(1) // a rare peak
+    }
+  })
+
+  test('the number rises in the first seconds of a step, and falls only after down_after', () => {
+    const site = settled(kind)
+    site.rate *= 4
+    expect(site.run(5).at(-1)).toBeGreaterThanOrEqual(16)
+    expect(highest(site.run(120))).toBeLessThanOrEqual(22)
+    site.rate /= 4
+    expect(Math.min(...site.run(400))).toBeGreaterThanOrEqual(18)
+    expect(site.advice.reason).toMatchObject({ code: 'earlier-peak' })
+    expect(site.run(220).at(-1)).toBeLessThanOrEqual(6)
+  })
+
+  test.each([
+    ['is ten times slower', { slowness: 10, answersMax: 1e9 }, false],
+    ['is full', { slowness: 1, answersMax: 60 }, false],
+    ['is slower and full, and clients retry', { slowness: 10, answersMax: 10 }, true],
+  ])('the number stays below three times of what it was if the database %s', (_, database, retries) => {
+    const site = Object.assign(settled(kind), { database, retries })
+    expect(highest(site.run(1_800))).toBeLessThan(15)
+  })
+
+  test('the number stays while all answers are 500', () => {
+    const site = Object.assign(settled(kind), { hasOnlyErrors: true })
+    expect(new Set(site.run(1_800))).toEqual(new Set([5]))
+    expect(site.advice.reason).toEqual({ code: 'failing' })
+  })
+
+  test('the number follows requests that stay three times heavier', () => {
+    const site = Object.assign(settled(kind), { weight: 3 })
+    expect(highest(site.run(1_500))).toBeLessThanOrEqual(20)
+    expect(site.advice.wanted).toBeGreaterThanOrEqual(13)
+  })
+
+  test('new replicas that burn a core for 30 s cause no runaway', () => {
+    const site = Object.assign(settled(kind), { burnSeconds: 30, rate: 120 })
+    expect(highest(site.run(600))).toBeLessThanOrEqual(14)
+  })
+
+  test('500 idle WebSockets change nothing', () => {
+    const site = Object.assign(settled(kind), { more: { tunnels: 500 } })
+    expect(new Set(site.run(900))).toEqual(new Set([5]))
+  })
+
+  test('a load test with clients in a loop makes the number grow', () => {
+    const site = Object.assign(settled(kind), { clients: 80 })
+    expect(site.run(300).at(-1)).toBeGreaterThanOrEqual(18)
+  })
+
+  test('a cold start with little traffic takes one replica', () => {
+    const site = Object.assign(new Site(kind, { min: 0 }, 0), { rate: 4 })
+    expect(new Set(site.run(300))).toEqual(new Set([1]))
+  })
+
+  test('a deploy changes neither the number nor the cost', () => {
+    const site = settled(kind, { downAfterMs: 30_000 })
+    Object.assign(site, { rate: 20, weight: 3, more: { isDeploying: true } })
+    expect(new Set(site.run(300))).toEqual(new Set([5]))
+    expect(duringDeploy(site.advice).reason).toEqual({ code: 'deploy' })
+    expect(site.advice.reason.code, 'the reason ends with the deploy').not.toBe('deploy')
+    Object.assign(site, { rate: 80, weight: 1, more: {} })
+    expect(new Set(site.run(100))).toEqual(new Set([5]))
+  })
+
+  test('a fixed number is at its maximum, so waiting requests are a trouble there, too', () => {
+    const site = Object.assign(new Site(kind, { min: 6, max: 6 }), { rate: 150 })
+    site.run(60)
+    expect(site.advice).toMatchObject({ reason: { code: 'fixed' }, troubles: ['at-max'] })
+  })
+
+  test('being at max while requests wait is a trouble', () => {
+    const site = Object.assign(settled(kind, { max: 6 }), { rate: 150 })
+    site.run(60)
+    expect(site.advice).toMatchObject({ wanted: 6, reason: { code: 'max' }, troubles: ['at-max'] })
+  })
+})
+
+test('a visitor gets no more than one step with a short burst, and cannot keep it with a trickle of errors', () => {
+  const rule = new ScalingRule()
+  const settings = { min: 2, max: 50, downAfterMs: 10_000, concurrency: 4 }
+  const run = (seconds: number, second: Partial<Second>) =>
+    Array.from(
+      { length: seconds },
+      () =>
+        rule.step(
+          { arrived: 0, good: 0, failed: 0, inFlight: 0, ready: 2, cpu: undefined, ...second },
+          settings,
+        ).wanted,
+    )
+  run(25, { arrived: 1, good: 1, inFlight: 4 }) // uploads that never end make each request look expensive
+  expect(highest(run(2, { arrived: 150, good: 1, inFlight: 300 }))).toBe(8)
+  expect(run(60, { arrived: 0.3, failed: 0.3 }).at(-1)).toBe(2)
+})
+
+test('a queue that is stuck on old replicas does not make the idle ones look full', () => {
+  const site = settled('workers')
+  site.more = { inFlight: 300, excess: 284 }
+  expect(new Set(site.run(60))).toEqual(new Set([5]))
+})
+
+test('a full database gets no second doubling when new replicas take a moment to fill, or a host starts one too many', () => {
+  const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 50 } })
+  const doubled = highest(site.run(60))
+  for (const more of [{ inFlight: 200, excess: 180 }, {}, { ready: doubled + 2 }, {}]) {
+    site.more = more
+    expect(highest(site.run(more.excess ? 4 : 30))).toBe(doubled)
+  }
+})
+
+test('the advice says so when more replicas have not helped', () => {
+  const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 60 } })
+  site.run(120)
+  expect(site.advice).toMatchObject({ reason: { code: 'no-help' }, troubles: ['no-help'] })
+})
+
+test('workers without concurrency are named while requests pile up, and a slow event loop is not', () => {
+  const workers = Object.assign(new Site('workers', { concurrency: undefined }), { rate: 150 })
+  workers.run(120)
+  expect(workers.advice.troubles).toEqual(['needs-concurrency'])
+  workers.rate = 20
+  workers.run(60)
+  expect(workers.advice.troubles).toEqual([])
+  const node = Object.assign(settled('node'), { rate: 40, database: { slowness: 10, answersMax: 1e9 } })
+  node.run(120)
+  expect(node.advice.troubles).toEqual([])
+})
+
+test('replicas on busy hosts spread to the other hosts, and stay there', () => {
+  const site = Object.assign(new Site('node', {}, 2), { rate: 30, hosts: { count: 20, cores: 0.3 } })
+  site.run(1_300)
+  const numbers = site.run(1_800)
+  expect(Math.min(...numbers)).toBeGreaterThanOrEqual(6)
+  expect(highest(numbers)).toBeLessThanOrEqual(9)
+  expect(changesIn(numbers)).toBeLessThanOrEqual(1)
+})
+
+test.each([50, 58, 62, 90])(
+  'replicas do not run away when all hosts are busy, at %i requests/s',
+  rate => {
+    const site = Object.assign(new Site('node', {}, 3), { rate, hosts: { count: 3, cores: 1 } })
+    expect(highest(site.run(3_600))).toBeLessThanOrEqual(12)
+    if (rate > 60) expect(site.advice.troubles).toEqual(['hosts-busy'])
+  },
+)
+
+describe('with min: 0', () => {
+  const settings = { min: 0, max: 20, downAfterMs: 600_000, concurrency: undefined }
+  const quiet = { arrived: 0, good: 0, failed: 0, inFlight: 0, ready: 1, cpu: 0.2 }
+  const run = (rule: ScalingRule, seconds: number, second: (index: number) => Partial<Second>) =>
+    Array.from(
+      { length: seconds },
+      (_, index) => rule.step({ ...quiet, ...second(index) }, settings).wanted,
+    )
+
+  test('one request a minute keeps one replica, and so does a WebSocket', () => {
+    const rule = new ScalingRule()
+    expect(
+      new Set(run(rule, 1_800, index => (index % 60 === 0 ? { arrived: 1, good: 1 } : {}))),
+    ).toEqual(new Set([1]))
+    expect(new Set(run(rule, 1_800, () => ({ tunnels: 1 })))).toEqual(new Set([1]))
+    expect(run(rule, 601, () => ({})).slice(-2)).toEqual([1, 0])
+  })
+
+  test('a rare error does not keep the number of an old peak', () => {
+    const rule = new ScalingRule()
+    rule.raiseTo(10)
+    expect(run(rule, 700, index => (index % 100 === 0 ? { arrived: 1, failed: 1 } : {})).at(-1)).toBe(1)
+  })
+
+  test("a burst after a quiet night is not multiplied by the replica's idle time", () => {
+    const rule = new ScalingRule()
+    run(rule, 1_800, index => (index % 10 === 0 ? { arrived: 1, good: 1 } : {}))
+    expect(highest(run(rule, 30, () => ({ arrived: 100, good: 100, cpu: 0.3 })))).toBeLessThanOrEqual(2)
+  })
+
+  test('replicas that work for WebSockets stay, although no request comes', () => {
+    const rule = new ScalingRule()
+    rule.raiseTo(8)
+    expect(run(rule, 1_800, () => ({ tunnels: 5_000, ready: 8, cpu: 6 })).at(-1)).toBe(7)
+  })
+})
+
+describe('connections that stay open', () => {
+  const settings = { min: 1, max: 100, downAfterMs: 60_000, concurrency: undefined }
+  /** Lets 2 connections come every 10 s, and 100 at once in the end. */
+  const wantedAfter = (concurrency: number | undefined, kind: 'inFlight' | 'tunnels') => {
+    const rule = new ScalingRule()
+    let [open, wanted] = [0, 1]
+    for (let index = 0; index < 320; index++) {
+      const arrived = index === 305 ? 100 : index % 10 === 0 ? 2 : 0
+      open += arrived
+      const good = kind === 'tunnels' && index % 20 === 0 ? 1 : 0
+      const second = {
+        arrived: arrived + good,
+        good,
+        failed: 0,
+        inFlight: 0,
+        ready: wanted,
+        cpu: 0.2 * wanted,
+      }
+      wanted = rule.step({ ...second, [kind]: open }, { ...settings, concurrency }).wanted
+    }
+    return wanted
+  }
+
+  test('new event streams or WebSockets add no replica while the processor idles', () => {
+    expect([wantedAfter(undefined, 'inFlight'), wantedAfter(undefined, 'tunnels')]).toEqual([1, 1])
+  })
+
+  test('with concurrency, the number follows the open connections', () => {
+    expect(wantedAfter(20, 'inFlight')).toBe(10) // 164 connections, and 10 %
+  })
+})

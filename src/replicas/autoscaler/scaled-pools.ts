@@ -1,0 +1,90 @@
+/** Finds the pools that a balancer scales, from its settings and from the tags of the ring. */
+import { groupBy } from '../../base/tools/index.ts'
+import { sharesIn } from '../../cluster/tags/index.ts'
+import type { PoolSettings } from '../../balancer/haproxy/index.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
+import type { ScalingAlert } from './sentences.ts'
+
+export type ScaledSettings = Pick<PoolSettings, 'scale' | 'max_connections' | 'mode' | 'sticky'>
+
+export interface ScaledPool {
+  readonly name: string
+  readonly settings: ScaledSettings
+  /** Undefined if the pool has its own `scale`. */
+  readonly service: string | undefined
+  readonly min: number
+  readonly max: number
+  /** The shares of the service, by host. */
+  readonly shares: ReadonlyMap<string, Share>
+  readonly conflict: ScalingAlert | undefined
+}
+
+interface HostShare {
+  readonly host: string
+  readonly isAlive: boolean
+  readonly service: string
+  readonly share: Share
+}
+
+export function scaledPoolsOf(
+  pools: Readonly<Record<string, ScaledSettings>>,
+  members: readonly Pick<SerfMember, 'name' | 'status' | 'tags'>[],
+): ScaledPool[] {
+  const shares = members
+    .filter(({ status }) => status === 'alive' || status === 'failed')
+    .flatMap(({ name: host, status, tags }) =>
+      [...sharesIn(tags)].map(([service, share]) => ({
+        host,
+        isAlive: status === 'alive',
+        service,
+        share,
+      })),
+    )
+  const byPool = groupBy(shares, ({ share }) => share.pool)
+  return Object.entries(pools).flatMap(([name, settings]): ScaledPool | [] => {
+    const services = [...groupBy(byPool.get(name) ?? [], ({ service }) => service)]
+      .map(([service, all]) => serviceOf(service, all))
+      .sort((a, b) => (a.service < b.service ? -1 : 1))
+    const conflictOf = (first: string | undefined, others: typeof services) =>
+      others.length === 0
+        ? undefined
+        : ({
+            code: 'scale-conflict',
+            pool: name,
+            first,
+            services: others.map(({ service }) => service),
+          } as const)
+    if (settings.scale !== null) {
+      const { min, max } = settings.scale
+      const conflict = conflictOf(
+        undefined,
+        services.filter(({ shares }) => shares.size > 0),
+      )
+      return { name, settings, service: undefined, min, max, shares: new Map(), conflict }
+    }
+    const [first, ...others] = services.filter(({ min, max }) => min < max)
+    if (first === undefined) return []
+    return {
+      name,
+      settings,
+      ...first,
+      conflict: conflictOf(
+        first.service,
+        others.filter(({ shares }) => shares.size > 0),
+      ),
+    }
+  })
+}
+
+/** Failed hosts give the limits only while no host is alive. So the number outlasts a broken network. */
+function serviceOf(service: string, all: readonly HostShare[]) {
+  const alive = all.filter(({ isAlive }) => isAlive)
+  const limits = (alive.length > 0 ? alive : all).map(({ share }) => share)
+  return {
+    service,
+    min: Math.max(...limits.map(({ min }) => min)),
+    max: Math.max(...limits.map(({ max }) => max)),
+    shares: new Map(alive.map(({ host, share }) => [host, share])),
+  }
+}

@@ -1,0 +1,210 @@
+import { groupBy, Listeners, type Log, type Scope } from '../../base/tools/index.ts'
+import { balancerViewIn, hostsOf, otherBalancers, wantedTags } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import type { Balancer, ServerStatus } from '../../balancer/haproxy/index.ts'
+import {
+  type Metrics,
+  NO_REQUESTS,
+  type Sample,
+  type ServerSample,
+} from '../../balancer/metrics/index.ts'
+import type { Engine, SerfMember } from '../../gossip/serf/index.ts'
+import { type Demand, duringDeploy } from './demand.ts'
+import type { Overrides } from './overrides.ts'
+import { ownCountsOf, type PoolCounts } from './own-counts.ts'
+import { isUsed, PoolScaler } from './pool-scaler.ts'
+import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
+import type { ScalingAlert } from './sentences.ts'
+
+interface ScalingDeps {
+  readonly metrics: Pick<Metrics, 'onSample'>
+  readonly log: Log
+  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly overrides: Pick<Overrides, 'get'>
+  readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
+  /** Returns the balancer's pools in force. */
+  readonly pools: () => Readonly<Record<string, ScaledSettings>>
+  readonly onSettings: (listener: () => void) => () => void
+  readonly isDeploying: (service: string) => boolean
+}
+
+/** A later answer is of no use, because the next request is under way. */
+const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
+
+/**
+ * Runs the rule on a balancer, and announces the wanted numbers in its tags. While no pool is scaled, it
+ * does nothing. While HAProxy does not answer, the numbers stay.
+ */
+export class Scaling {
+  readonly #deps: ScalingDeps
+  readonly #changes: Listeners
+  readonly #scalers = new Map<string, PoolScaler>()
+  /** The servers of the last sample that had them. */
+  #servers: readonly ServerSample[] = []
+  /** The pools that had traffic in the last second. Other balancers hear once that it is over. */
+  #usedPools: ReadonlySet<string> = new Set()
+  #announcedJson = '[]'
+
+  private constructor(deps: ScalingDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('scaling', deps.log)
+  }
+
+  static start(deps: ScalingDeps, scope: Scope): Scaling {
+    const scaling = new Scaling(deps)
+    scope.defer(deps.metrics.onSample(sample => scaling.#runSecond(sample)))
+    scope.defer(deps.serf.onChange(() => scaling.#findPools()))
+    scope.defer(deps.onSettings(() => scaling.#findPools()))
+    scope.defer(
+      deps.balancer.onWait(pool => {
+        if (scaling.#scalers.get(pool)?.wake() === true) scaling.#announce()
+      }),
+    )
+    scaling.#findPools()
+    return scaling
+  }
+
+  /** Has each pool with its own `scale`, and each whose service has `min` below `max`, once HAProxy has answered. */
+  demands(): readonly Demand[] {
+    return [...this.#scalers.values()]
+      .flatMap(scaler => scaler.demand() ?? [])
+      .map(demand =>
+        this.#deps.isDeploying(demand.service ?? demand.pool) ? duringDeploy(demand) : demand,
+      )
+  }
+
+  /** Reports a change of `demands`, except of their measured figures. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** Keeps at least this many replicas of a pool for `down_after`, because they already run. */
+  raiseTo(pool: string, replicas: number): void {
+    this.#scalers.get(pool)?.raiseTo(replicas)
+    this.#announce()
+  }
+
+  /** Takes one second of another balancer's traffic. */
+  hearCounts(balancer: string, pools: readonly PoolCounts[]): void {
+    if (otherBalancers(this.#deps.serf).includes(balancer))
+      for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
+  }
+
+  alerts(): ScalingAlert[] {
+    if (this.#scalers.size === 0) return []
+    const { pools } = this.#deps.balancer.status()
+    return pools.flatMap(({ name, holdMs }) => this.#scalers.get(name)?.alerts(holdMs) ?? [])
+  }
+
+  #findPools(): void {
+    const members = this.#deps.serf.members()
+    const pools = scaledPoolsOf(this.#deps.pools(), members)
+    for (const [name, { pool: before }] of this.#scalers)
+      if (!pools.some(pool => pool.name === name && pool.service === before.service))
+        this.#scalers.delete(name)
+    for (const pool of pools) {
+      const scaler = this.#scalers.get(pool.name) ?? new PoolScaler(pool)
+      this.#scalers.set(pool.name, scaler)
+      scaler.pool = pool
+      scaler.keepMembers(new Set(members.map(({ name }) => name)))
+      scaler.takeOver(this.#numbersOf(pool, members))
+    }
+    this.#announce()
+  }
+
+  /** Returns the numbers of hosts and other balancers. A number that was forced is no need, and counts as 0. */
+  #numbersOf(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
+    const self = this.#deps.serf.local().name
+    const isForced = this.#isForced(pool)
+    // A host that has just booted remembers an old number. That counts only if nobody knows better.
+    const settled = [...pool.shares].filter(([, { isSettling }]) => !isSettling)
+    const shares = settled.length > 0 ? settled : [...pool.shares]
+    const numbers = new Map(shares.map(([host, { number }]) => [host, isForced ? 0 : number]))
+    for (const { name, status, tags } of members) {
+      const wanted =
+        status === 'alive' && name !== self ? balancerViewIn(tags)?.wanted.get(pool.name) : undefined
+      if (wanted !== undefined) numbers.set(name, Math.max(wanted, numbers.get(name) ?? 0))
+    }
+    return numbers
+  }
+
+  #isForced({ name, service }: ScaledPool): boolean {
+    return this.#deps.overrides.get(service ?? name) !== undefined
+  }
+
+  #runSecond({ pools, servers, spanMs, serverSpanMs }: Sample): void {
+    if (serverSpanMs > 0) this.#servers = servers
+    if (this.#scalers.size === 0) return
+    const serversOf = groupBy(this.#servers, ({ pool }) => pool)
+    const statuses = this.#deps.balancer.status().pools
+    const counts: PoolCounts[] = []
+    for (const [name, scaler] of this.#scalers) {
+      const own = ownCountsOf(pools.get(name) ?? NO_REQUESTS, serversOf.get(name) ?? [], {
+        spanMs,
+        concurrency: scaler.concurrency(),
+      })
+      counts.push({ ...own, pool: name })
+      const isDeploying = this.#deps.isDeploying(scaler.pool.service ?? name)
+      scaler.step(own, {
+        isDeploying,
+        running: runningIn(statuses.find(pool => pool.name === name)?.servers ?? []),
+      })
+      this.#askHosts(scaler)
+    }
+    this.#announce()
+    this.#tellBalancers(counts)
+  }
+
+  #askHosts(scaler: PoolScaler): void {
+    const request = scaler.nextQuestion()
+    if (request === undefined) return
+    const { serf, peers } = this.#deps
+    void peers.askEach(hostsOf(serf, request.service), 'GET /v1/usage', request, {
+      ...ASKING,
+      onAnswer: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
+    })
+  }
+
+  /** A balancer with traffic tells the others. They do not ask, so a quiet site causes no requests. */
+  #tellBalancers(all: readonly PoolCounts[]): void {
+    const { serf, peers } = this.#deps
+    const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
+    this.#usedPools = new Set(all.filter(isUsed).map(({ pool }) => pool))
+    const body = { balancer: serf.local().name, pools }
+    if (pools.length > 0) void peers.askEach(otherBalancers(serf), 'POST /v1/counts', { body }, ASKING)
+  }
+
+  #announce(): void {
+    const starting = [...this.#scalers].filter(([, scaler]) => scaler.isStarting())
+    this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
+    const demands = this.demands()
+    const json = JSON.stringify(
+      demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [
+        pool,
+        service,
+        min,
+        max,
+        wanted,
+        reason.code,
+        troubles,
+      ]),
+    )
+    if (json === this.#announcedJson) return
+    this.#announcedJson = json
+    this.#deps.tags.setScaleTags(
+      'scaling',
+      wantedTags(new Map(demands.map(({ pool, wanted }) => [pool, wanted]))),
+    )
+    this.#changes.notify()
+  }
+}
+
+/** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
+function runningIn(servers: readonly ServerStatus[]): number {
+  const isOverloaded = ({ liveness, reason }: ServerStatus) =>
+    liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'ejected-flapping')
+  return servers.filter(server => server.state === 'ready' || isOverloaded(server)).length
+}

@@ -1,0 +1,157 @@
+/** Says why a service has its number of replicas, and why it cannot get it. */
+import {
+  age,
+  type AlertTypes,
+  count,
+  has,
+  is,
+  OF_POOL,
+  ofPool,
+  say,
+  sentenceMaker,
+  type Sentences,
+} from '../../base/tools/index.ts'
+
+/** Why a service or pool has its number of replicas. */
+export type ScaleReason =
+  | { readonly code: 'scale-by-hand'; readonly name: string }
+  /** `unwatched`: no balancer wants a number for the pool. */
+  | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-woken' | 'scale-unwatched' }
+  /** These balancers want the number. This node does not know their reason. */
+  | { readonly code: 'scale-wanted'; readonly balancers: readonly string[] }
+  | { readonly code: 'scale-failing' | 'scale-deploy' | 'scale-no-help' }
+  | (TrafficNeed & { readonly code: 'scale-traffic' | 'scale-min' | 'scale-max' })
+  | (TrafficNeed & {
+      readonly code: 'scale-earlier-peak'
+      readonly agoMs: number
+      readonly fallsInMs: number
+    })
+
+export interface TrafficNeed {
+  readonly requestsPerSecond: number
+  /** In replicas. */
+  readonly need: number
+}
+
+/** A problem of a pool whose replicas somebody else runs. `caller` is the balancer that calls its command now. */
+export type OrchestratorAlert = {
+  readonly pool: string
+  readonly replicas: number
+  readonly caller: string
+} & (
+  | { readonly code: 'scale-command-failed'; readonly problem: string }
+  | { readonly code: 'scale-servers-missing'; readonly servers: number; readonly forMs: number }
+)
+
+/** A problem of a pool whose replicas an engine runs. `replicas` is the engine's number, and `wanted` is Muster's. */
+export type EngineAlert = { readonly pool: string } & (
+  | { readonly code: 'scale-engine-fails'; readonly problem: string }
+  | ({
+      readonly workload: string
+      readonly replicas: number
+      readonly wanted: number
+    } /** `by` names another autoscaler, or a deployment. */ & (
+      | { readonly code: 'scale-engine-taken' | 'scale-engine-waits'; readonly by: string }
+      | { readonly code: 'scale-engine-undone' }
+      | { readonly code: 'scale-engine-missing'; readonly servers: number; readonly forMs: number }
+    ))
+)
+
+/** A fault that keeps the number from following the traffic. */
+export type ScalingAlert =
+  | EngineAlert
+  | OrchestratorAlert
+  /** The pool has more than one `scale`. All of `services` get the number of `first`, or of the pool's own `scale`. */
+  | {
+      readonly code: 'scale-conflict'
+      readonly pool: string
+      readonly first: string | undefined
+      readonly services: readonly string[]
+    }
+  /** A pool has `min: 0`, but its requests cannot wait for a start. */
+  | { readonly code: 'cannot-hold'; readonly pool: string }
+
+const NOT_SCALED = { ...OF_POOL, level: 'error', title: ofPool(is('not scaled')) } as const
+
+export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
+  'scale-conflict': {
+    ...OF_POOL,
+    level: 'notice',
+    sentence: ({ pool, first, services }) =>
+      first === undefined
+        ? say`pool ${pool} has scale in balancer.pools.${pool} and in the service ${services}. The traffic is counted once, but each starts replicas for it. Remove one of them`
+        : say`pool ${pool} has more than one service that scales with the traffic. ${services} gets the same number as ${first}. Give each service its own pool, or a fixed number`,
+  },
+  'cannot-hold': {
+    ...OF_POOL,
+    level: 'notice',
+    sentence: ({ pool }) =>
+      say`pool ${pool} has min: 0, but its requests cannot wait, so they fail until a replica has started. Write min: 1, or for HTTP set balancer.pools.${pool}.hold.time`,
+  },
+  'scale-command-failed': {
+    ...NOT_SCALED,
+    sentence: ({ pool, replicas, problem, caller }) =>
+      say`balancer.pools.${pool}.scale.command has failed to set ${count(replicas, 'replica')} (${problem}); the servers that run stay in traffic, and ${caller} makes the next call`,
+  },
+  'scale-servers-missing': {
+    ...NOT_SCALED,
+    title: ofPool(has('too few servers')),
+    sentence: ({ pool, replicas, servers, forMs, caller }) =>
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
+  },
+  'scale-engine-fails': {
+    ...NOT_SCALED,
+    sentence: ({ pool, problem }) =>
+      say`this balancer cannot scale pool ${pool}: ${problem}. The servers that run stay in traffic`,
+  },
+  'scale-engine-taken': {
+    ...NOT_SCALED,
+    sentence: ({ pool, workload, by }) =>
+      say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}. Remove that, or balancer.pools.${pool}.scale`,
+  },
+  'scale-engine-undone': {
+    ...NOT_SCALED,
+    sentence: ({ pool, workload, replicas }) =>
+      say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls. Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
+  },
+  'scale-engine-missing': {
+    ...NOT_SCALED,
+    title: ofPool(has('too few servers')),
+    sentence: ({ pool, workload, replicas, servers, forMs }) =>
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the engine why the replicas of ${workload} do not get ready`,
+  },
+  'scale-engine-waits': {
+    ...OF_POOL,
+    level: 'intended',
+    sentence: ({ pool, workload, replicas, wanted, by }) =>
+      say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} keeps ${replicas} until ${by} is over`,
+  },
+}
+
+export const SCALE_REASONS: Sentences<ScaleReason> = {
+  // These are sentences of their own, after the number.
+  'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,
+  'scale-fixed': 'The number is fixed',
+  'scale-woken': 'A request waits for the first replica',
+  'scale-asleep': 'No request has come lately; the next one starts a replica',
+  'scale-unwatched': 'No balancer counts its requests, so the number stays',
+  'scale-wanted': ({ balancers }) => say`The number follows the traffic on ${balancers}`,
+  'scale-traffic': needText,
+  'scale-min': traffic => say`${needText(traffic)}, so the minimum holds`,
+  'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
+  'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
+    say`${needText(traffic)}. More were needed ${age(agoMs)} ago; the number falls ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
+  'scale-failing': 'Most requests fail, so the number does not fall',
+  'scale-deploy': 'A deploy runs, so the number does not fall',
+  'scale-no-help': 'More replicas have not answered more requests, so the number rises no further',
+}
+
+export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS } })
+
+/** Returns for example `140 requests/s need 4.6`. Rounds the need up, so that 4.02 explains five replicas. */
+function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
+  if (rate === 0) return 'No requests come'
+  if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The traffic is not known'
+  const rounded = rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate)
+  return say`${count(rounded, 'request')}/s ${rounded === 1 ? 'needs' : 'need'} ${Math.ceil(need * 10) / 10}`
+}

@@ -1,0 +1,164 @@
+/**
+ * Starts a release or waits for a restart on one host. A deploy does this for
+ * each host, and `muster restart` and `muster apply` for one. This file loads nothing but the API's
+ * client, so commands import it directly.
+ */
+import {
+  AgentUnreachableError,
+  type AnswerOf,
+  apiRequest,
+  ApiResponseError,
+  type DeployReport,
+  type EndpointFor,
+  type PeerEndpoint,
+  PeerUnreachableError,
+  type ReleaseEvent,
+  type ReleaseReport,
+  type RequestOf,
+  type RolloutOutcome,
+  type RolloutReport,
+} from '../../cluster/api/index.ts'
+import { type Clock, messageOf, sleep } from '../../base/tools/index.ts'
+
+/** A service on one host. */
+export interface Target {
+  readonly clock: Clock
+  readonly service: string
+  /** Sends a request to the agent of that host. */
+  readonly ask: <E extends PeerEndpoint & EndpointFor<'socket'>>(
+    endpoint: E,
+    request: RequestOf<E>,
+    signal?: AbortSignal,
+  ) => Promise<AnswerOf<E>>
+}
+
+/**
+ * Lets a command reach a host through the socket of its own agent.
+ * @param node default: the agent's own host
+ */
+export function askThrough(socket: string, node: string | undefined): Target['ask'] {
+  return (endpoint, request, signal) =>
+    apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
+}
+
+/** Maximum time without an answer of an agent, or in one of the states in `WAITING`. */
+export const PATIENCE_MS = 60_000
+const ROLLOUT_POLL_MS = 500
+const RELEASE_POLL_MS = 250
+
+/**
+ * In these states, nothing goes on by itself: another server has to come back, balancers do not
+ * confirm the new instance, replicas are missing in the ring, or the agent does not answer.
+ */
+const WAITING = ['turn-waits', 'rollout-entering', 'rollout-placing', 'silent']
+
+/**
+ * Waits until a service's new instance takes traffic, or has failed. The replacement goes on without
+ * the caller, so the host's agent may restart meanwhile.
+ * @param signal ends the wait. Then the state of the result is `running`
+ * @param onProgress gets each new sentence about what is still missing
+ */
+export async function waitForRollout(
+  target: Target,
+  signal: AbortSignal,
+  onProgress: (sentence: string) => void = () => undefined,
+): Promise<RolloutOutcome> {
+  const { clock } = target
+  let last = ''
+  let patientUntilMs = clock.nowMs() + PATIENCE_MS
+  for (;;) {
+    const report = await rolloutOrSilence(target, signal)
+    if (!WAITING.includes(report.why.code)) patientUntilMs = clock.nowMs() + PATIENCE_MS
+    if (signal.aborted || report.state !== 'running') return report
+    if (clock.nowMs() > patientUntilMs) return { ...report, state: 'stuck' }
+    if (report.sentence !== last) onProgress(report.sentence)
+    last = report.sentence
+    await sleep(clock, ROLLOUT_POLL_MS, signal).catch(() => undefined)
+  }
+}
+
+async function rolloutOrSilence({ ask, service }: Target, signal: AbortSignal): Promise<RolloutReport> {
+  try {
+    return await ask('GET /v1/rollout', { service }, signal)
+  } catch (failure) {
+    if (!signal.aborted && !isSilence(failure)) throw failure
+    const sentence = messageOf(failure)
+    return { service, state: 'running', sentence, why: { code: 'silent' }, output: [] }
+  }
+}
+
+interface ReleaseOptions {
+  /** Starts the command, and returns the id of its run. */
+  readonly begin: () => Promise<{ readonly id: string }>
+  /** Stops the command. */
+  readonly interrupt: AbortSignal
+  /** Ends the wait, and lets the command run. */
+  readonly signal?: AbortSignal
+  readonly onEvent: (event: ReleaseEvent) => void
+}
+
+/**
+ * Runs a service's command `release` to its end.
+ * @returns `unknown` if its host no longer tells. The command may still run then
+ * @throws the API's error if the command does not begin
+ */
+export async function runRelease(
+  target: Target,
+  options: ReleaseOptions,
+): Promise<'done' | 'failed' | 'unknown'> {
+  const { service } = target
+  const { begin, onEvent } = options
+  const { id } = await begin()
+  onEvent({ code: 'release-begun' })
+  try {
+    const report = await followRelease(target, id, options)
+    const state = report.state === 'done' ? 'done' : 'failed'
+    onEvent({ code: 'release-ended', state, sentence: report.sentence ?? '' })
+    return state
+  } catch (failure) {
+    const sentence = `${messageOf(failure)}. It may still run; to see its output: muster logs ${service}`
+    onEvent({ code: 'release-ended', state: 'unknown', sentence })
+    return 'unknown'
+  }
+}
+
+async function followRelease(
+  { ask, clock }: Target,
+  id: string,
+  { interrupt, signal, onEvent }: ReleaseOptions,
+): Promise<ReleaseReport> {
+  let after = 0
+  let isStopped = false
+  let patientUntilMs = clock.nowMs() + PATIENCE_MS
+  for (; ; await sleep(clock, RELEASE_POLL_MS, signal)) {
+    try {
+      if (interrupt.aborted && !isStopped) {
+        await ask('DELETE /v1/release', { id }, signal)
+        isStopped = true
+        onEvent({ code: 'release-stopping' })
+      }
+      const report = await ask('GET /v1/release', { id, after }, signal)
+      const { lines, count } = report
+      if (count > after)
+        onEvent({ code: 'release-output', missing: count - after - lines.length, lines })
+      if (report.state !== 'running') return report
+      after = count
+      patientUntilMs = clock.nowMs() + PATIENCE_MS
+    } catch (failure) {
+      if (!isSilence(failure) || clock.nowMs() > patientUntilMs) throw failure
+    }
+  }
+}
+
+/** True if the agent, or that of the other host, does not answer or is starting. */
+export function isSilence(failure: unknown): boolean {
+  if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
+  return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)
+}
+
+/** True if the command that finishes this deploy needs `--no-release`: the release has run, or was left out. */
+export function skipsRelease(
+  deploy: Pick<DeployReport, 'hasRelease' | 'releaseHost' | 'release'>,
+): boolean {
+  return deploy.hasRelease && (deploy.release === 'done' || deploy.releaseHost === undefined)
+}

@@ -1,0 +1,36 @@
+import { RefusedError } from '../../cluster/api/index.ts'
+import { joinNames, messageOf } from '../../base/tools/index.ts'
+import { readEnvFiles, type ServiceSpec } from '../../host/supervisor/index.ts'
+
+/** The application can often write the file, so a name can be any text. */
+const NAME_LENGTH_MAX = 64
+
+/** Reads the files of `env_file` again. @throws RefusedError if a file cannot be read */
+export function withCurrentEnvFiles(spec: ServiceSpec): ServiceSpec {
+  try {
+    return { ...spec, envFiles: readEnvFiles(spec) }
+  } catch (cause) {
+    const setting = `services.${spec.replicaOf ?? spec.name}.env_file`
+    throw new RefusedError(`nothing was restarted: ${setting}: ${messageOf(cause)}`)
+  }
+}
+
+/** Tells for each changed file of `env_file` which variables differ. The values are secret. */
+export function envFileChanges(before: ServiceSpec, after: ServiceSpec): string[] {
+  return (after.envFiles ?? []).flatMap(({ path, variables }) => {
+    const old = before.envFiles?.find(file => file.path === path)?.variables
+    if (old === undefined) return [] // a new file is a change of the configuration
+    const names = [...new Set([...Object.keys(variables), ...Object.keys(old)])]
+    const changes = names
+      .filter(name => variables[name] !== old[name])
+      .map(name => {
+        const how = !Object.hasOwn(old, name)
+          ? 'a new'
+          : Object.hasOwn(variables, name)
+            ? 'another'
+            : 'no'
+        return `${how} ${name.slice(0, NAME_LENGTH_MAX)}`
+      })
+    return changes.length === 0 ? [] : [`${path} has ${joinNames(changes)}`]
+  })
+}

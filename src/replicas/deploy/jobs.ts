@@ -1,0 +1,241 @@
+import {
+  type DeployBegun,
+  type DeployReport,
+  NotFoundError,
+  RefusedError,
+  type RequestOf,
+} from '../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
+import type { CompleteDeploys } from '../scheduler/index.ts'
+import type { Hosts } from './hosts.ts'
+import { type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
+import { progressOf, ProgressReporter } from './progress.ts'
+import { DeployRecord, type DeployState } from './record.ts'
+import type { ReportedDeploys } from './reported-deploys.ts'
+import { DeployRun } from './run.ts'
+
+interface JobsDeps {
+  readonly node: string
+  readonly hosts: Hosts
+  readonly clock: Clock
+  readonly log: Log
+  readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
+  readonly reported: ReportedDeploys
+  readonly file: StateFile<DeployState[]>
+}
+
+/** The last deploy of a service. It has a record as soon as it is planned. */
+interface Job {
+  readonly id: string
+  readonly interrupt: AbortController
+  readonly begun: Promise<DeployBegun>
+  /** Another host has been told that no deploy runs here, so it may have begun its own. */
+  hasYielded: boolean
+}
+
+const RUNNING_MAX = 16
+const YIELDS_MAX = 8
+/** Deploys that are over are kept for commands that still follow them. */
+const ENDED_MAX = 8
+
+/** Runs the deploys that commands on this host have started, one for each service. */
+export class DeployJobs {
+  readonly #deps: JobsDeps
+  /** By service. */
+  readonly #jobs = new Map<string, Job>()
+  /** By id. The oldest is first. */
+  readonly #records = new Map<string, DeployRecord>()
+  readonly #runs = new Set<Promise<void>>()
+  readonly #agentStop = new AbortController()
+
+  constructor(deps: JobsDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Reads the deploys of the last agent, and writes into the history how far those came that it has left.
+   * They are not continued: the files on the hosts may be others by now. Never rejects.
+   */
+  async load(): Promise<void> {
+    const { file, reported, log } = this.#deps
+    const read = await file.read().catch((failure: unknown) => {
+      log.warn(
+        { reason: messageOf(failure) },
+        'cannot read how far the last deploy came; all else works',
+      )
+      return undefined
+    })
+    const saved = read ?? []
+    for (const state of saved) {
+      const record = new DeployRecord({ ...state, end: state.end ?? 'agent-killed' })
+      this.#records.set(state.id, record)
+      if (state.end === undefined) reported.recordEnd(progressOf(record.state))
+    }
+    if (saved.some(({ end }) => end === undefined)) await this.#save()
+  }
+
+  /**
+   * Plans a deploy and starts it. If one of this service runs already, on any host, returns that one.
+   * @throws NotFoundError, RefusedError, or the error of a host that does not answer. Nothing is restarted then
+   */
+  begin(request: DeployRequest): Promise<DeployBegun> {
+    const { id, service } = request
+    for (const [name, job] of this.#jobs)
+      if (this.#records.get(job.id)?.state.end !== undefined) this.#jobs.delete(name)
+    const running = this.#jobs.get(service)
+    if (running !== undefined) return running.begun
+    if (this.#agentStop.signal.aborted)
+      throw new RefusedError('this agent is stopping, or has left the ring')
+    if (this.#jobs.size >= RUNNING_MAX) throw new RefusedError(`${RUNNING_MAX} deploys run already`)
+    if (this.#records.has(id)) throw new RefusedError(`id: another deploy has the id ${id}`)
+    const interrupt = new AbortController()
+    const begun = this.#planAndStart(request, interrupt.signal)
+    this.#jobs.set(service, { id, interrupt, begun, hasYielded: false })
+    return begun
+  }
+
+  /** Tells how far a deploy is. Without an id, takes the newest of the service. @throws NotFoundError */
+  async report({
+    service,
+    id,
+    after,
+    wait,
+    rival,
+  }: RequestOf<'GET /v1/deploy'>): Promise<DeployReport> {
+    if (rival !== undefined) await this.#meetRival(service, rival)
+    const record = [...this.#records.values()].findLast(
+      ({ state }) => state.service === service && (id === undefined || state.id === id),
+    )
+    if (record === undefined)
+      throw new NotFoundError(`the agent of ${this.#deps.node} knows no such deploy of ${service}`)
+    if (after !== undefined && wait !== undefined)
+      await record.waitForNews(after, wait, this.#deps.clock)
+    return record.report(after)
+  }
+
+  /** Does for a deploy what Ctrl-C means. Has no effect on a deploy that is over. */
+  interrupt(id: string): void {
+    for (const job of this.#jobs.values()) if (job.id === id) job.interrupt.abort()
+  }
+
+  /** Ends all deploys where they are, and tells the balancers and the history. Can be called twice. */
+  async stop(): Promise<void> {
+    this.#agentStop.abort(new Error('the agent that runs the deploy is stopping'))
+    await Promise.all(this.#runs)
+  }
+
+  /**
+   * If two hosts want to begin in the same moment, the one whose name comes first does. It answers only
+   * when it has begun. The other one answers at once, and asks again before it begins.
+   */
+  async #meetRival(service: string, rival: string): Promise<void> {
+    const job = this.#jobs.get(service)
+    if (job === undefined) return
+    if (rival < this.#deps.node) job.hasYielded = true
+    else await job.begun.catch(() => undefined)
+  }
+
+  async #planAndStart(request: DeployRequest, interrupt: AbortSignal): Promise<DeployBegun> {
+    const { id, service } = request
+    let run: Promise<void> | undefined
+    try {
+      const planning = this.#plan(request)
+      planning.catch(() => undefined) // no plan is needed if a deploy runs elsewhere
+      for (let tries = 0; tries < YIELDS_MAX; tries++) {
+        const elsewhere = await this.#findElsewhere(service)
+        if (elsewhere !== undefined) return elsewhere
+        const plan = await planning
+        const job = this.#jobs.get(service)
+        if (job?.hasYielded === true) {
+          job.hasYielded = false
+          continue
+        }
+        run = this.#run(request, plan, interrupt)
+        this.#runs.add(run)
+        void run.finally(() => run && this.#runs.delete(run))
+        return { id, node: this.#deps.node }
+      }
+      throw new RefusedError(`other hosts keep trying to begin a deploy of ${service}`)
+    } finally {
+      if (run === undefined) this.#jobs.delete(service)
+    }
+  }
+
+  async #plan(request: DeployRequest): Promise<DeployPlan> {
+    const { signal } = this.#agentStop
+    const ring = await observeRing(this.#deps.hosts, request.service, signal).finally(() => {
+      if (signal.aborted) throw new RefusedError('this agent is stopping')
+    })
+    const { completeDeploys, clock } = this.#deps
+    return planDeploy(request, ring, completeDeploys.numberOf(request.service), clock.wallMs())
+  }
+
+  /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
+  async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
+    const { hosts, node: rival } = this.#deps
+    const { signal } = this.#agentStop
+    const others = hosts
+      .members()
+      .flatMap(({ name, status }) => (status === 'alive' && name !== rival ? name : []))
+    const { answers } = await hosts.askEach(others, 'GET /v1/deploy', { service, rival }, { signal })
+    const found = [...answers].find(([, { end }]) => end === undefined)
+    return found && { id: found[1].id, node: found[0] }
+  }
+
+  async #run(request: DeployRequest, plan: DeployPlan, interrupt: AbortSignal): Promise<void> {
+    const { hosts, clock, log } = this.#deps
+    const record = this.#addRecord(firstStateOf(request, plan, clock))
+    record.add({ code: 'planned', hosts: plan.hosts })
+    using reporter = new ProgressReporter(plan.balancers, this.#deps)
+    await new DeployRun(plan, {
+      hosts,
+      clock,
+      log,
+      record,
+      reporter,
+      save: () => this.#save(),
+      noteComplete: () => this.#deps.completeDeploys.set(request.service, plan.number),
+      planAgain: () => this.#plan(request),
+      interrupt,
+      agentStop: this.#agentStop.signal,
+    }).run()
+  }
+
+  #addRecord(state: DeployState): DeployRecord {
+    const ended = [...this.#records.values()].filter(record => record.state.end !== undefined)
+    for (const old of ended.slice(0, -ENDED_MAX)) this.#records.delete(old.state.id)
+    const record = new DeployRecord(state)
+    this.#records.set(state.id, record)
+    return record
+  }
+
+  async #save(): Promise<void> {
+    const { file, log } = this.#deps
+    await file
+      .write([...this.#records.values()].map(({ state }) => state))
+      .catch((failure: unknown) => {
+        log.warn({ reason: messageOf(failure) }, 'cannot save how far the deploy is; it goes on')
+        return file.deleteIfStale()
+      })
+  }
+}
+
+function firstStateOf(request: DeployRequest, plan: DeployPlan, clock: Clock): DeployState {
+  const { id, service, user = 'operator' } = request
+  const { pools, hasRelease, releaseHost, hosts: unchanged } = plan
+  const since = new Date(clock.wallMs()).toISOString()
+  const isScaled = plan.scaledHosts.length > 0 || undefined
+  return {
+    id,
+    service,
+    user,
+    since,
+    pools,
+    isScaled,
+    hasRelease,
+    releaseHost,
+    hosts: [],
+    unchanged,
+    missed: [],
+  }
+}

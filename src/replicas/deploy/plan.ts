@@ -1,0 +1,172 @@
+import { type AgentStatus, NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
+import { joinNames } from '../../base/tools/index.ts'
+import { isBalancer, poolsIn, sharesIn } from '../../cluster/tags/index.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+import { spreadOf } from '../placement/index.ts'
+import { nextDeployNumber } from '../scheduler/index.ts'
+import type { Hosts, Member } from './hosts.ts'
+
+/** An operator's wish to give a service its new version on all hosts. */
+export type DeployRequest = RequestOf<'POST /v1/deploy'>
+
+/** The steps of a deploy: the release, one replica that is watched, then the hosts in groups. */
+export interface DeployPlan {
+  /** The host that runs the service's command `release`. Undefined: none runs. */
+  readonly releaseHost: string | undefined
+  /** True also if the operator leaves the release out. */
+  readonly hasRelease: boolean
+  /** In the order of their restarts. */
+  readonly hosts: readonly string[]
+  /** The hosts whose service has `scale`. Each of them notes the deploy's `number`. */
+  readonly scaledHosts: readonly string[]
+  /** Above the numbers of all earlier deploys. */
+  readonly number: number
+  /** For this long, the answers of the first new replica are compared with those of the others. */
+  readonly watchMs: number
+  /** The size of a group. */
+  readonly atOnce: number
+  readonly lost: readonly LostHost[]
+  /** The failed hosts whose service has `scale`. They need no drain, because their number stays behind. */
+  readonly lostScaled: readonly string[]
+  /** The pools of the service, usually one. */
+  readonly pools: readonly string[]
+  /** They are told how far the deploy is. */
+  readonly balancers: readonly string[]
+}
+
+/** A member of the service's pool that has failed, and so misses the deploy. */
+export interface LostHost {
+  readonly node: string
+  readonly pool: string
+  /** True if only its agent has failed, so that a balancer still sends requests. */
+  readonly isServing: boolean
+}
+
+interface ObservedRing {
+  readonly members: readonly Member[]
+  /** For each alive member that has answered, by its name. */
+  readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
+}
+
+const WATCH_MS = 10_000
+
+/**
+ * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or a
+ * plain Serf agent.
+ * @throws the error of an agent that does not answer, and has a pool or a share of the service
+ */
+export async function observeRing(
+  hosts: Hosts,
+  service: string,
+  signal: AbortSignal,
+): Promise<ObservedRing> {
+  const members = hosts.members()
+  const alive = members.filter(({ status }) => status === 'alive')
+  const names = alive.map(({ name }) => name)
+  const { answers, failures } = await hosts.askEach(names, 'GET /v1/status', {}, { signal })
+  for (const { name, tags } of alive) {
+    const failure = failures.get(name)
+    if (failure !== undefined && (poolsIn(tags).length > 0 || sharesIn(tags).has(service)))
+      throw failure
+  }
+  return { members, statuses: answers }
+}
+
+/**
+ * Plans a deploy. Changes nothing.
+ * @param complete the number of the service's last complete deploy
+ * @throws NotFoundError if no host runs the service
+ */
+export function planDeploy(
+  request: DeployRequest,
+  ring: ObservedRing,
+  complete: number,
+  wallMs: number,
+): DeployPlan {
+  const all = [...ring.statuses].flatMap(([node, { services, templates = [] }]) =>
+    [...services, ...templates].map(({ name, pool, hasRelease }) => ({ node, name, pool, hasRelease })),
+  )
+  const instances = all.filter(({ name }) => name === request.service)
+  if (instances.length === 0) {
+    const known = sortedOnce(all.map(({ name }) => name))
+    throw new NotFoundError(
+      `no host has a service ${request.service}; services in the ring: ${known.length > 0 ? joinNames(known) : 'none'}`,
+    )
+  }
+  const shares = sharesOf(request.service, ring.members)
+  const first = lastCanaryHost(shares, complete) ?? spreadAmong(request.service, ring.members).receiver
+  const rank = (node: string) => (node === first ? -1 : rankOf(shares.get(node)))
+  const hosts = sortedOnce(instances.map(({ node }) => node)).sort((a, b) => rank(a) - rank(b))
+  const isScaled = (node: string) =>
+    ring.statuses.get(node)?.templates?.some(({ name }) => name === request.service) === true
+  const failed = ring.members.filter(({ status }) => status === 'failed').map(({ name }) => name)
+  const pools = sortedOnce(instances.flatMap(({ pool }) => pool ?? []))
+  const withRelease = instances.filter(({ hasRelease }) => hasRelease).map(({ node }) => node)
+  // With `always`, the first host says so if it has no such command.
+  const releaseHost = withRelease.sort()[0] ?? (request.release === 'always' ? hosts[0] : undefined)
+  const balancers = ring.members.filter(({ status, tags }) => status === 'alive' && isBalancer(tags))
+  return {
+    releaseHost: request.release === 'never' ? undefined : releaseHost,
+    hasRelease: releaseHost !== undefined,
+    hosts,
+    scaledHosts: hosts.filter(isScaled),
+    number: nextDeployNumber([complete, ...[...shares.values()].map(({ took }) => took)], wallMs),
+    watchMs: request.watchFor ?? WATCH_MS,
+    atOnce: request.atOnce ?? 1,
+    lost: lostHosts(ring, pools).filter(({ node }) => !shares.has(node)),
+    lostScaled: failed.filter(node => shares.has(node)),
+    pools,
+    balancers: balancers.map(({ name }) => name),
+  }
+}
+
+/** Tells which host should take a replica from another one, and whether replicas start or stop now. */
+export function spreadAmong(service: string, members: readonly Member[]): ReturnType<typeof spreadOf> {
+  const alive = members.filter(({ status }) => status === 'alive')
+  return spreadOf(
+    service,
+    alive.map(({ name, tags }) => ({ name, shares: sharesIn(tags) })),
+  )
+}
+
+/** After a failed deploy, returns the host with the newest version. A canary there costs no good replica. */
+function lastCanaryHost(shares: ReadonlyMap<string, Share>, complete: number): string | undefined {
+  const unproved = [...shares].filter(
+    ([, share]) => share.vetoesMove && share.took > complete && rankOf(share) === 0,
+  )
+  return unproved.sort(([nameA, a], [nameB, b]) => b.took - a.took || (nameA < nameB ? -1 : 1))[0]?.[0]
+}
+
+/** Returns the shares of a service by their host. */
+function sharesOf(service: string, members: readonly Member[]): Map<string, Share> {
+  return new Map(
+    members.flatMap(({ name, tags }) => {
+      const share = sharesIn(tags).get(service)
+      return share === undefined ? [] : [[name, share] as const]
+    }),
+  )
+}
+
+/** Hosts that can prove a version come first. A host that will run no canary must not get an unproved image. */
+function rankOf(share: Share | undefined): number {
+  if (share === undefined) return 0
+  if (share.serving + share.starting === 0) return 2
+  return share.serving > 0 && !share.isOutdated && !share.isEmptied ? 0 : 1
+}
+
+function lostHosts({ members, statuses }: ObservedRing, pools: readonly string[]): LostHost[] {
+  const serving = [...statuses.values()]
+    .flatMap(({ balancer }) => balancer?.pools ?? [])
+    .flatMap(({ servers }) => servers.filter(({ state }) => state === 'ready'))
+  return members
+    .filter(({ status }) => status === 'failed')
+    .flatMap(({ name: node, tags }) => {
+      const pool = pools.find(name => poolsIn(tags).includes(name))
+      const isServing = serving.some(({ id }) => id?.startsWith(`${pool}/${node}:`))
+      return pool === undefined ? [] : [{ node, pool, isServing }]
+    })
+}
+
+function sortedOnce(names: readonly string[]): string[] {
+  return [...new Set(names)].sort()
+}

@@ -1,0 +1,112 @@
+/** Tells the balancers how far a deploy is. People see it there, and can stop it. */
+import { setMaxListeners } from 'node:events'
+import { type Clock, joinNames, type Log, messageOf, sleep } from '../../base/tools/index.ts'
+import { skipsRelease } from './client.ts'
+import type { Hosts } from './hosts.ts'
+import type { DeployState } from './record.ts'
+import type { DeployProgress, ReportedDeploys } from './reported-deploys.ts'
+
+interface ProgressDeps {
+  readonly node: string
+  readonly hosts: Pick<Hosts, 'ask'>
+  readonly log: Log
+  readonly clock: Clock
+  /** This agent is told directly. So its history has the deploy, and a stop needs no balancer. */
+  readonly reported: ReportedDeploys
+}
+
+const REPORT_EVERY_MS = 1_000
+/** The longest wait for balancers. One that misses it is not waited for until it answers again. */
+const PATIENCE_MS = 500
+const NAMES_MAX = 3
+const PROBLEM_CHARACTERS_MAX = 200
+
+/** Reports the progress of one deploy each second. A balancer that is dead or frozen fails nothing. */
+export class ProgressReporter implements Disposable {
+  /** The person who has stopped the deploy. */
+  stoppedBy: string | undefined
+  readonly #deps: ProgressDeps
+  /** This node and the balancers. */
+  readonly #nodes: readonly string[]
+  readonly #late = new Set<string>()
+  readonly #ended = new AbortController()
+  #progress: DeployProgress | undefined
+
+  constructor(balancers: readonly string[], deps: ProgressDeps) {
+    this.#deps = deps
+    setMaxListeners(0, this.#ended.signal) // each balancer has a request and a pause
+    this.#nodes = [...new Set([deps.node, ...balancers])]
+    for (const node of this.#nodes) void this.#repeat(node)
+  }
+
+  /** Reports a step, and repeats it until the next one. Afterwards `stoppedBy` is up to date. */
+  async report(progress: DeployProgress): Promise<void> {
+    this.#progress = progress
+    await Promise.all(
+      this.#nodes.map(async node => {
+        const isLate = this.#late.has(node)
+        this.#late.add(node)
+        const sending = this.#send(node)
+        if (!isLate) await Promise.race([sending, this.#pause(PATIENCE_MS)])
+      }),
+    )
+  }
+
+  [Symbol.dispose](): void {
+    this.#ended.abort()
+  }
+
+  async #repeat(node: string): Promise<void> {
+    while (!this.#ended.signal.aborted) {
+      await this.#send(node)
+      await this.#pause(REPORT_EVERY_MS)
+    }
+  }
+
+  async #send(node: string): Promise<void> {
+    if (this.#progress === undefined) return
+    const { hosts, log, reported } = this.#deps
+    const progress = { ...this.#progress, stoppedBy: this.stoppedBy }
+    try {
+      const { signal } = this.#ended
+      const { stoppedBy } =
+        node === this.#deps.node
+          ? reported.report(progress)
+          : await hosts.ask(node, 'POST /v1/deploy-progress', progress, { signal })
+      this.stoppedBy ??= stoppedBy
+      this.#late.delete(node)
+    } catch (failure) {
+      log.debug(
+        { node, reason: messageOf(failure) },
+        'cannot tell a balancer how far the deploy is; it goes on',
+      )
+    }
+  }
+
+  #pause(ms: number): Promise<void> {
+    return sleep(this.#deps.clock, ms, this.#ended.signal).catch(() => undefined)
+  }
+}
+
+/** Sums up a deploy for balancers and the history. @param next the hosts that are about to begin */
+export function progressOf(state: DeployState, next: readonly string[] = []): DeployProgress {
+  const { id, service, user, hosts, unchanged, release, releaseHost, end } = state
+  const running = [...hosts.filter(host => host.state === 'running').map(({ node }) => node), ...next]
+  const names = running.length > NAMES_MAX ? `${running.length} hosts` : joinNames(running)
+  const failed = hosts.find(host => host.state === 'failed' || host.state === 'stuck')
+  const isReleasing = release !== undefined && release !== 'done'
+  return {
+    id,
+    service,
+    user,
+    done: hosts.filter(host => host.state === 'done').length,
+    total: hosts.length + unchanged.length,
+    now: isReleasing ? `the release on ${releaseHost}` : running.length === 0 ? '' : names,
+    problem: (state.error?.message ?? (failed && `${failed.node}: ${failed.sentence}`))?.slice(
+      0,
+      PROBLEM_CHARACTERS_MAX,
+    ),
+    skipsRelease: skipsRelease(state),
+    end,
+  }
+}

@@ -1,0 +1,55 @@
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../lab/simulator/index.ts'
+import { silentLog } from '../../base/tools/index.ts'
+import { ReportedDeploys } from './reported-deploys.ts'
+
+const PROGRESS = { id: 'a', service: 'web', user: 'anna', done: 1, total: 4, now: 'web-2' }
+
+function setUp() {
+  const clock = new VirtualClock()
+  const records: string[] = []
+  const append = (entry: object) => records.push(Object.values(entry).slice(1).join(': '))
+  return {
+    clock,
+    records,
+    deploys: new ReportedDeploys({ clock, log: silentLog, journal: { append } }),
+  }
+}
+
+test('a deploy is a job until its end, and learns who has stopped it', () => {
+  const { deploys, records } = setUp()
+  deploys.report(PROGRESS)
+  expect(deploys.jobs()).toMatchObject([
+    { note: '1 of 4 hosts done, now web-2', progress: 0.25, stop: { path: '/v1/deploy?service=web' } },
+  ])
+  expect(() => deploys.stop('api')).toThrow('no deploy of api runs')
+  deploys.stop('web', 'ben')
+  expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
+  deploys.report({ ...PROGRESS, done: 2, now: '', stoppedBy: 'ben', end: 'stopped' })
+  deploys.report(PROGRESS) // it was overtaken
+  expect(deploys.jobs()).toEqual([])
+  expect(records).toEqual([
+    'anna: restart web --everywhere: begun',
+    'ben: restart web --stop: done',
+    'anna: restart web --everywhere: stopped; 2 of 4 hosts done',
+  ])
+})
+
+test('the job of a silent agent goes, but its stop still holds if the agent wakes up', () => {
+  const { deploys, clock, records } = setUp()
+  deploys.report(PROGRESS)
+  deploys.stop('web', 'ben')
+  clock.advance(10_000)
+  expect(deploys.jobs()).toEqual([])
+  expect(records.at(-1)).toContain('its agent no longer reports; 1 of 4 hosts done')
+  expect(deploys.report(PROGRESS)).toEqual({ stoppedBy: 'ben' })
+})
+
+test('a balancer keeps at most 32 deploys, and those that are over make room', () => {
+  const { deploys } = setUp()
+  for (let id = 0; id < 32; id++) deploys.report({ ...PROGRESS, id: String(id) })
+  expect(() => deploys.report(PROGRESS)).toThrow('32 deploys run already')
+  deploys.report({ ...PROGRESS, id: '7', end: 'failed' })
+  deploys.report(PROGRESS)
+  expect(deploys.jobs()).toHaveLength(32)
+})

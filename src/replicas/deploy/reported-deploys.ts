@@ -1,0 +1,147 @@
+import { NotFoundError, RefusedError, type ReportJob, type RequestOf } from '../../cluster/api/index.ts'
+import { type Clock, formatCount, Listeners, type Log, type Timer } from '../../base/tools/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+
+/** The summary of a deploy that its agent sends to the balancers. */
+export type DeployProgress = RequestOf<'POST /v1/deploy-progress'>
+
+interface DeploysDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly journal: Pick<Journal, 'append'>
+}
+
+interface Deploy {
+  progress: DeployProgress
+  /** Defined while the deploy runs. */
+  expiry?: Timer | undefined
+}
+
+/** A deploy reports each second. After this time without a report, it counts as over. */
+const SILENCE_MS = 8_000
+/** Deploys that are over count, too: a late report must not begin them again, or lose their stop. */
+const DEPLOYS_MAX = 32
+
+/**
+ * The deploys that report to this agent: its own, and on a balancer those of all hosts. Writes their
+ * start and their end into the history.
+ */
+export class ReportedDeploys implements Disposable {
+  readonly #deps: DeploysDeps
+  readonly #changes: Listeners
+  /** By id. The oldest is first. */
+  readonly #deploys = new Map<string, Deploy>()
+
+  constructor(deps: DeploysDeps) {
+    this.#deps = deps
+    this.#changes = new Listeners('deploys', deps.log)
+  }
+
+  jobs(): ReportJob[] {
+    return this.#running().map(({ progress }) => jobOf(progress))
+  }
+
+  isRunning(service: string): boolean {
+    return this.#running().some(({ progress }) => progress.service === service)
+  }
+
+  /** Reports that `jobs` has changed. @returns a function that ends the reports */
+  onChange(listener: () => void): () => void {
+    return this.#changes.add(listener)
+  }
+
+  /** @returns who has stopped the deploy. @throws RefusedError if too many deploys run */
+  report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
+    const deploy = this.#deploys.get(next.id) ?? this.#add(next)
+    if (deploy.progress.end !== undefined) return {}
+    const before = JSON.stringify(this.jobs())
+    if (deploy.expiry === undefined) this.#recordDeploy(next, 'begun')
+    deploy.progress = { ...next, stoppedBy: deploy.progress.stoppedBy }
+    if (next.stoppedBy !== undefined) this.#markStopped(deploy, next.stoppedBy)
+    deploy.expiry?.cancel()
+    if (next.end !== undefined) this.#end(deploy)
+    else deploy.expiry = this.#deps.clock.after(SILENCE_MS, () => this.#expire(deploy))
+    if (JSON.stringify(this.jobs()) !== before) this.#changes.notify()
+    return { stoppedBy: deploy.progress.stoppedBy }
+  }
+
+  /** Lets the current hosts finish, and no other host begin. @throws NotFoundError */
+  stop(service: string, user = 'operator'): void {
+    const running = this.#running().filter(({ progress }) => progress.service === service)
+    if (running.length === 0) throw new NotFoundError(`no deploy of ${service} runs`)
+    for (const deploy of running) this.#markStopped(deploy, user)
+    this.#changes.notify()
+  }
+
+  /** Writes how far a deploy came. Without an `end`, it has only fallen silent. */
+  recordEnd(progress: DeployProgress): void {
+    this.#recordDeploy(progress, outcomeOf(progress))
+  }
+
+  [Symbol.dispose](): void {
+    for (const { expiry } of this.#deploys.values()) expiry?.cancel()
+  }
+
+  #running(): Deploy[] {
+    return [...this.#deploys.values()].filter(({ expiry }) => expiry !== undefined)
+  }
+
+  #add(progress: DeployProgress): Deploy {
+    if (this.#deploys.size >= DEPLOYS_MAX) {
+      const over = [...this.#deploys.values()].find(({ expiry }) => expiry === undefined)
+      if (over === undefined) throw new RefusedError(`${DEPLOYS_MAX} deploys run already`)
+      this.#deploys.delete(over.progress.id)
+    }
+    const deploy = { progress: { ...progress, stoppedBy: undefined, end: undefined } }
+    this.#deploys.set(progress.id, deploy)
+    return deploy
+  }
+
+  #markStopped(deploy: Deploy, actor: string): void {
+    if (deploy.progress.stoppedBy !== undefined) return
+    deploy.progress = { ...deploy.progress, stoppedBy: actor }
+    const command = `restart ${deploy.progress.service} --stop`
+    this.#deps.journal.append({ kind: 'command', actor, command, outcome: 'done' })
+  }
+
+  #expire(deploy: Deploy): void {
+    this.#end(deploy)
+    this.#changes.notify()
+  }
+
+  #end(deploy: Deploy): void {
+    deploy.expiry = undefined
+    this.recordEnd(deploy.progress)
+  }
+
+  #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
+    const command = `restart ${service} --everywhere`
+    this.#deps.journal.append({ kind: 'command', actor, command, outcome })
+  }
+}
+
+function jobOf(progress: DeployProgress): ReportJob {
+  const { service, done, total, now = '', stoppedBy } = progress
+  const note = `${countText(progress)}${now === '' ? '' : `, now ${now}`}`
+  const job = { title: `Deploying ${service}`, note, progress: done / total }
+  if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
+  const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
+  const command = `muster restart ${service} --stop`
+  return { ...job, stop: { label: 'Stop after this host', command, method: 'DELETE', path } }
+}
+
+function outcomeOf(progress: DeployProgress): string {
+  const { end, service, now, problem, skipsRelease } = progress
+  if (end === 'done') return end
+  const place = problem ? `; ${problem}` : now ? `; it was at ${now}` : ''
+  const howFar = `${countText(progress)}${place}`
+  if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
+  const how =
+    end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
+  const command = `muster restart ${service} --everywhere${skipsRelease ? ' --no-release' : ''}`
+  return `its agent ${how}; ${howFar}. To finish it: ${command}`
+}
+
+function countText({ done, total }: DeployProgress): string {
+  return `${done} of ${formatCount(total, 'host')} done`
+}

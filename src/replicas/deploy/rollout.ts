@@ -1,0 +1,133 @@
+import type { RolloutReport, TrafficReport } from '../../cluster/api/index.ts'
+import type { Clock } from '../../base/tools/index.ts'
+import type { DrainAlert } from '../../balancer/drain/sentences.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../host/supervisor/index.ts'
+import { type DrainCourse, POOL_CALL } from '../../balancer/drain/index.ts'
+import { balancersIn } from '../../cluster/tags/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import { type Rollout, toSentence } from './sentences.ts'
+
+const STARTUP_MS = 2_000
+
+interface RolloutDeps {
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly clock: Clock
+  /** The service's instances: the outdated one, its successor, or both. */
+  readonly instances: readonly ServiceStatus[]
+  /** Why the outdated instance cannot stop yet. */
+  readonly alert: DrainAlert | undefined
+  readonly course: DrainCourse | undefined
+}
+
+/** Tells how far the replacement of a service is. Does not change anything. */
+export async function rolloutOf(name: string, deps: RolloutDeps): Promise<RolloutReport> {
+  const successor = deps.instances.find(({ difference }) => difference === undefined)
+  const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {
+    const state = why.code === 'rollout-done' ? 'done' : 'running'
+    const instance = successor?.instance?.id
+    return { service: name, state, sentence: toSentence(why), why, output: [], instance, ...more }
+  }
+  if (successor === undefined) {
+    const { alert, instances } = deps
+    if (alert?.code === 'turn-waits') return report(alert)
+    const isStopping = instances.some(({ state }) => state === 'stopping')
+    const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
+    if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
+    const { open = 0, remainingMs = 0, isLast } = deps.course?.waitsFor ?? {}
+    // The command prints each new sentence, so the time changes only every 10 s.
+    const atMostMs = Math.ceil(remainingMs / 10_000) * 10_000
+    if (isStopping && open > 0 && atMostMs > 0)
+      return report({ code: isLast ? 'rollout-long-requests' : 'rollout-draining', open, atMostMs })
+    return report({ code: isStopping ? 'rollout-stopping' : 'rollout-waits' })
+  }
+  const { state, reason, failure, spec, since, lastLines } = successor
+  if (failure !== undefined) {
+    const why = failure.reason
+    return { service: name, state: 'failed', sentence: toSentence(why), why, output: failure.lines }
+  }
+  if (state === 'ended' && reason !== undefined)
+    return {
+      service: name,
+      state: spec.port === undefined ? 'done' : 'failed', // a server must go on running
+      sentence: `has ended: ${toSentence(reason)}`,
+      why: reason,
+      output: lastLines,
+    }
+  if (reason?.code === 'probe-failed' && reason.isLasting === true)
+    return {
+      service: name,
+      state: 'failed',
+      sentence: toSentence(reason),
+      why: reason,
+      output: lastLines,
+    }
+  // Without a port, a service counts as ready once it runs. It must also survive its start.
+  const isNew = spec.port === undefined && deps.clock.wallMs() - since < STARTUP_MS
+  if (state !== 'ready' || isNew) {
+    const problem = reason?.code === 'probe-failed' ? reason.problem : reason && toSentence(reason)
+    const also = reason?.code === 'probe-failed' ? reason.also : undefined
+    return report({ code: 'rollout-starting', problem, also })
+  }
+  const inTrafficReport = await inTraffic(successor, deps, report)
+  // A deploy must not be complete while an old replica still gets requests.
+  const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
+  if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
+    return inTrafficReport
+  return report(deps.alert?.code === 'turn-waits' ? deps.alert : { code: 'rollout-waits' })
+}
+
+async function inTraffic(
+  { endpoint, instance, spec, checkLimit: also }: ServiceStatus,
+  { serf, peers, course }: RolloutDeps,
+  report: (why: Rollout, more?: Partial<RolloutReport>) => RolloutReport,
+): Promise<RolloutReport> {
+  const balancers = balancersIn(serf)
+  if (endpoint === undefined || balancers.length === 0) return report({ code: 'rollout-done', also })
+  const { pool, port } = endpoint
+  const ip = instance?.ip ?? serf.local().ip
+  const answers = await peers.askBalancers(POOL_CALL, { phase: 'in', ip, port, pool })
+  const withPool = [...answers].filter(([, { hasPool }]) => hasPool)
+  if (answers.size === balancers.length && withPool.length === 0)
+    return report({ code: 'rollout-no-pool', pool }, { state: 'failed' })
+  const traffic = sumOf(withPool.map(([, answer]) => answer))
+  // An ejected server gets no requests, so its counts would never tell.
+  const ejecting = withPool.filter(([, { isEjected }]) => isEjected).map(([name]) => name)
+  if (ejecting.length > 0)
+    return report({ code: 'rollout-ejected', balancers: ejecting }, { state: 'failed', traffic })
+  const missing = balancers.filter(name => {
+    const answer = answers.get(name)
+    return answer === undefined || (answer.hasPool && !answer.isInTraffic && !answer.isDrained)
+  })
+  if (missing.length > 0) return report({ code: 'rollout-entering', balancers: missing })
+  if (withPool.some(([, { isDrained }]) => isDrained))
+    return report({ code: 'rollout-drained', member: serf.local().name }, { state: 'done' })
+  const newFailures = withPool.map(([name, { failed = 0 }]) =>
+    Math.max(0, failed - (course?.failedBefore.get(name) ?? failed)),
+  )
+  const hasFixedPort = spec.hasAutoPort !== true
+  const failed = newFailures.reduce((sum, count) => sum + count, 0) || undefined
+  return report(
+    {
+      code: 'rollout-done',
+      pool,
+      failed,
+      unfinished: course?.unfinished || undefined,
+      hasFixedPort,
+      also,
+    },
+    { traffic },
+  )
+}
+
+function sumOf(answers: readonly TrafficReport[]): TrafficReport {
+  const sum = (count: keyof TrafficReport) =>
+    answers.reduce((total, answer) => total + answer[count], 0)
+  return {
+    requests: sum('requests'),
+    errors5xx: sum('errors5xx'),
+    otherRequests: sum('otherRequests'),
+    otherErrors5xx: sum('otherErrors5xx'),
+  }
+}

@@ -1,0 +1,342 @@
+import {
+  type DeployEnd,
+  type HostOutcome,
+  type MissedHost,
+  RefusedError,
+  type RequestOf,
+  type RestartBegun,
+  type RolloutOutcome,
+} from '../../cluster/api/index.ts'
+import { type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
+import { isSilence, PATIENCE_MS, runRelease, type Target, waitForRollout } from './client.ts'
+import { type HostLoss, type Hosts, watchForLoss } from './hosts.ts'
+import { type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
+import { progressOf, type ProgressReporter } from './progress.ts'
+import type { DeployRecord } from './record.ts'
+import { watchNewVersion } from './watch.ts'
+
+interface RunDeps {
+  readonly hosts: Hosts
+  readonly clock: Clock
+  readonly log: Log
+  readonly record: DeployRecord
+  readonly reporter: Pick<ProgressReporter, 'report' | 'stoppedBy'>
+  /** Saves the record for the next agent. Never rejects. */
+  readonly save: () => Promise<void>
+  /** Stores in the shared state that the deploy is complete. @throws if the state has no room */
+  readonly noteComplete: () => Promise<void>
+  /** Plans the same deploy for the ring as it is now. */
+  readonly planAgain: () => Promise<DeployPlan>
+  /** Ctrl-C: stops a release. Replacements that have begun finish by themselves, and no other begins. */
+  readonly interrupt: AbortSignal
+  /** Like `interrupt`, but a release runs on, and nothing is waited for. */
+  readonly agentStop: AbortSignal
+}
+
+const RETRY_MS = 500
+const SPREAD_POLL_MS = 200
+const CANARY_ONLY = 'the deploy was stopped, so at most one replica has the new version'
+
+/**
+ * Carries out the plan of one deploy. It begins with one replica, the canary. If that does not get ready, crashes
+ * soon after, or answers many more errors than the others, all others keep their version. With `scale`, a host that is lost
+ * does not end the deploy: others replace its replicas, and it is outdated when it comes back.
+ */
+export class DeployRun {
+  readonly #deps: RunDeps
+  /** Aborted by Ctrl-C, and when the agent stops. */
+  readonly #signal: AbortSignal
+  readonly #number: number
+  #plan: DeployPlan
+  /** The hosts with `scale` that were lost during their turn. They get no second one. */
+  readonly #dropped: string[] = []
+  /** The hosts that have missed a step. The log names each of them once. */
+  readonly #untold = new Set<string>()
+  /** The canary has passed its watch. */
+  #isProved = false
+  /** False after a move has not ended in time. Then the deploy waits for no other one. */
+  #evensOut = true
+
+  constructor(plan: DeployPlan, deps: RunDeps) {
+    this.#plan = plan
+    this.#number = plan.number
+    this.#deps = deps
+    this.#signal = AbortSignal.any([deps.interrupt, deps.agentStop])
+  }
+
+  /** Resolves when the record has its `end`. Never rejects. */
+  async run(): Promise<void> {
+    const { record, reporter, agentStop, save } = this.#deps
+    try {
+      if (!this.#signal.aborted) await this.#tell(this.#plan.scaledHosts, 'begun')
+      if (await this.#release()) await this.#restartHosts()
+    } catch (failure) {
+      const error = { message: messageOf(failure), isRefused: failure instanceof RefusedError }
+      if (!agentStop.aborted) record.update({ error })
+    }
+    const end = this.#end()
+    if (end !== 'done' && this.#isProved) await this.#tell(this.#plan.scaledHosts, 'begun')
+    const missed = await this.#keepOldVersionsOut(end)
+    // A command that sees the end must find it in the history, too.
+    await reporter.report(progressOf({ ...record.state, end }))
+    record.update({ end, missed, stoppedBy: reporter.stoppedBy })
+    await save()
+  }
+
+  /** @returns true if the deploy may go on */
+  async #release(): Promise<boolean> {
+    const { record, reporter, interrupt, agentStop, save } = this.#deps
+    const { releaseHost } = this.#plan
+    if (releaseHost === undefined || this.#signal.aborted) return true
+    record.update({ release: 'unknown' })
+    await Promise.all([save(), reporter.report(progressOf(record.state))])
+    const target = this.#target(releaseHost)
+    const { service, user } = record.state
+    const release = await runRelease(target, {
+      begin: () => target.ask('POST /v1/release', { service, user }, agentStop),
+      interrupt,
+      signal: agentStop,
+      onEvent: event => record.add(event),
+    })
+    record.update({ release })
+    await save()
+    return release === 'done'
+  }
+
+  async #restartHosts(): Promise<void> {
+    const { record, save } = this.#deps
+    while (record.state.unchanged.length > 0) {
+      const group = record.state.unchanged.slice(0, this.#isProved ? this.#plan.atOnce : 1)
+      if (!(await this.#mayGoOn(group))) return
+      this.#markBegun(group)
+      await save() // first, so that the next agent calls no host unchanged that has begun
+      await Promise.all(group.map(node => this.#deployTo(node, { isWatched: !this.#isProved })))
+      await save()
+      if (this.#signal.aborted || this.#hasFailedHost()) return
+      if (record.state.unchanged.length === 0) await this.#addReturnedHosts()
+      if (this.#isProved && this.#plan.scaledHosts.length > 1) await this.#evenOut()
+    }
+  }
+
+  /**
+   * Starts new replicas on the hosts that have too few, so that other hosts drain their old ones. A host that has
+   * too few, and not the new version, gets the next turn.
+   */
+  async #evenOut(): Promise<void> {
+    const { clock, record, reporter } = this.#deps
+    const { service, hosts, unchanged } = record.state
+    let last: { readonly receiver: string | undefined; readonly atMs: number } | undefined
+    while (this.#evensOut && !this.#signal.aborted && reporter.stoppedBy === undefined) {
+      const { receiver, isChanging } = spreadAmong(service, this.#deps.hosts.members())
+      if (receiver !== undefined && unchanged.includes(receiver))
+        return record.update({ unchanged: [receiver, ...unchanged.filter(node => node !== receiver)] })
+      if (receiver !== undefined && hosts.some(({ node }) => node === receiver))
+        await this.#tell([receiver], 'move')
+      else if (!isChanging) return
+      if (last === undefined || last.receiver !== receiver) last = { receiver, atMs: clock.nowMs() }
+      this.#evensOut = clock.nowMs() < last.atMs + PATIENCE_MS
+      await sleep(clock, SPREAD_POLL_MS, this.#signal).catch(() => undefined)
+    }
+  }
+
+  /** Tells the balancers which hosts are next. Their answer tells whether somebody has stopped the deploy. */
+  async #mayGoOn(group: readonly string[]): Promise<boolean> {
+    const { record, reporter } = this.#deps
+    await reporter.report(progressOf(record.state, group))
+    return !this.#signal.aborted && reporter.stoppedBy === undefined
+  }
+
+  #markBegun(group: readonly string[]): void {
+    const { record } = this.#deps
+    const { hosts, unchanged } = record.state
+    const begun = group.map(node => ({ node, ...this.#outcome('running', 'begun', 'begun') }))
+    record.update({ hosts: [...hosts, ...begun], unchanged: unchanged.slice(group.length) })
+    record.add({ code: 'hosts-begun', hosts: group })
+  }
+
+  async #deployTo(node: string, { isWatched }: { readonly isWatched: boolean }): Promise<void> {
+    const { hosts, record, agentStop } = this.#deps
+    const target = this.#target(node)
+    using loss = this.#plan.scaledHosts.includes(node) ? watchForLoss(hosts, node) : undefined
+    const signal = AbortSignal.any([this.#signal, loss?.signal ?? this.#signal])
+    let outcome: RolloutOutcome
+    let isOnTrial = false
+    const wait = () =>
+      waitForRollout(target, signal, sentence => record.add({ code: 'host-progress', node, sentence }))
+    try {
+      const { stopsFirst, hasRest } = await this.#restart(node, isWatched ? 'canary' : undefined, loss)
+      if (stopsFirst === true) record.add({ code: 'host-stops-first', node })
+      isOnTrial = isWatched
+      outcome = await wait()
+      if (isWatched && outcome.state === 'done' && canProve(outcome)) {
+        outcome = await this.#watch(node, outcome, signal)
+        this.#isProved = outcome.state === 'done' && !signal.aborted
+        if (this.#isProved) await this.#tell(this.#plan.scaledHosts, 'proved')
+      }
+      if (hasRest === true && outcome.state === 'done') {
+        if (await this.#mayGoOn([])) {
+          await this.#restart(node, 'rest', loss)
+          outcome = await wait()
+        } else outcome = this.#outcome('failed', 'canary-only', CANARY_ONLY)
+      }
+    } catch (failure) {
+      if (agentStop.aborted) return // the host may have got the request
+      outcome = this.#outcome('failed', 'refused', messageOf(failure))
+    }
+    if (loss?.signal.aborted === true) {
+      const isOnlyHost = record.state.hosts.length + record.state.unchanged.length === 1
+      // A version that is not proved may be what has killed the host.
+      if (!isOnTrial && !isOnlyHost) return this.#drop(node)
+      outcome = this.#outcome('failed', 'lost', 'the host was lost before the new version was proved')
+    }
+    const ended: HostOutcome = { ...outcome, node }
+    record.update({ hosts: record.state.hosts.map(host => (host.node === node ? ended : host)) })
+    if (outcome.state !== 'running') record.add({ code: 'host-ended', host: ended })
+  }
+
+  #drop(node: string): void {
+    const { record } = this.#deps
+    this.#dropped.push(node)
+    record.update({ hosts: record.state.hosts.filter(host => host.node !== node) })
+    record.add({ code: 'host-lost', node })
+  }
+
+  /** A host with `scale` is asked until it answers or is lost. It restarts only once for each number and part. */
+  async #restart(
+    node: string,
+    part: RequestOf<'POST /v1/restart'>['part'],
+    loss: HostLoss | undefined,
+  ): Promise<RestartBegun> {
+    const { hosts, clock, record, agentStop } = this.#deps
+    const { service, user } = record.state
+    const request = { service, user, part, deploy: loss && this.#number }
+    const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
+    const untilMs = clock.nowMs() + PATIENCE_MS
+    for (let tries = 0; ; tries++) {
+      signal.throwIfAborted()
+      try {
+        return await hosts.ask(node, 'POST /v1/restart', request, { signal })
+      } catch (failure) {
+        const isOver = loss === undefined || this.#signal.aborted || clock.nowMs() > untilMs
+        if (isOver || signal.aborted || !isSilence(failure)) throw failure
+        if (tries === 0) record.add({ code: 'host-progress', node, sentence: messageOf(failure) })
+        await sleep(clock, RETRY_MS, signal)
+      }
+    }
+  }
+
+  async #watch(node: string, before: RolloutOutcome, signal: AbortSignal): Promise<RolloutOutcome> {
+    const { watchMs } = this.#plan
+    this.#deps.record.add({ code: 'host-watched', node, forMs: watchMs })
+    const { outcome, problem } = await watchNewVersion(this.#target(node), before, watchMs, signal)
+    return problem === undefined ? outcome : { ...outcome, state: 'failed', sentence: problem }
+  }
+
+  /** A host that was dead at the beginning may have come back. */
+  async #addReturnedHosts(): Promise<void> {
+    const { log, record, planAgain } = this.#deps
+    this.#plan = await planAgain().catch((failure: unknown) => {
+      log.warn(
+        { service: record.state.service, reason: messageOf(failure) },
+        'cannot look for hosts that have come back during the deploy',
+      )
+      return this.#plan
+    })
+    const begun = [...record.state.hosts.map(({ node }) => node), ...this.#dropped]
+    record.update({ unchanged: this.#plan.hosts.filter(node => !begun.includes(node)) })
+  }
+
+  /** @returns the hosts that have missed the deploy */
+  async #keepOldVersionsOut(end: DeployEnd): Promise<MissedHost[]> {
+    const { lost, lostScaled, scaledHosts } = this.#plan
+    const begun = this.#deps.record.state.hosts.map(({ node }) => node)
+    const tookPart = scaledHosts.filter(node => begun.includes(node))
+    const isOutdated = end === 'done' && (await this.#complete(tookPart))
+    const missed: MissedHost[] = [...new Set([...lostScaled, ...this.#dropped])]
+      .filter(node => !begun.includes(node))
+      .map(node => ({ node, isDrained: false, isOutdated }))
+    for (const host of lost.filter(({ node }) => !begun.includes(node)))
+      missed.push(await this.#keepOut(host, end))
+    return missed
+  }
+
+  /** @returns true if the hosts that have not taken part are outdated from now on */
+  async #complete(hosts: readonly string[]): Promise<boolean> {
+    if (hosts.length === 0) return false
+    await this.#tell(hosts, 'complete')
+    return await this.#deps.noteComplete().then(
+      () => true,
+      () => false,
+    )
+  }
+
+  /** For `begun`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
+  async #tell(
+    hosts: readonly string[],
+    step: RequestOf<'POST /v1/deploy-step'>['step'],
+  ): Promise<boolean> {
+    const { log, record, agentStop: signal } = this.#deps
+    const request = { service: record.state.service, deploy: this.#number, step }
+    const { answers, failures } = await this.#deps.hosts.askEach(
+      hosts,
+      'POST /v1/deploy-step',
+      request,
+      { signal },
+    )
+    for (const [host, { message: reason }] of failures) {
+      if (!this.#untold.has(host) && !signal.aborted)
+        log.warn(
+          { service: request.service, host, step, reason },
+          'cannot tell a host how far the deploy is',
+        )
+      this.#untold.add(host)
+    }
+    return answers.size > 0
+  }
+
+  /** Drains a host that has missed the deploy. When it comes back with its old version, it gets no requests. */
+  async #keepOut({ node, pool, isServing }: LostHost, end: DeployEnd): Promise<MissedHost> {
+    if (isServing || end !== 'done') return { node, isDrained: false }
+    const { hosts, record } = this.#deps
+    const { service, user } = record.state
+    const reason = `it was away during muster restart ${service} --everywhere, and may have an old version`
+    try {
+      await hosts.drain({ server: node, pool, reason, user })
+      return { node, isDrained: true }
+    } catch (failure) {
+      return { node, isDrained: false, problem: messageOf(failure) }
+    }
+  }
+
+  #end(): DeployEnd {
+    const { record, interrupt, agentStop } = this.#deps
+    const { hosts, unchanged, release = 'done', error } = record.state
+    if (unchanged.length === 0 && hosts.every(({ state }) => state === 'done')) return 'done'
+    if (interrupt.aborted) return 'interrupted'
+    if (this.#hasFailedHost() || release === 'failed' || error !== undefined) return 'failed'
+    if (agentStop.aborted) return 'agent-stopped'
+    return release === 'done' ? 'stopped' : 'failed'
+  }
+
+  #hasFailedHost(): boolean {
+    return this.#deps.record.state.hosts.some(
+      ({ state, why }) => (state === 'failed' || state === 'stuck') && why.code !== 'canary-only',
+    )
+  }
+
+  #outcome(state: RolloutOutcome['state'], code: string, sentence: string): RolloutOutcome {
+    return { service: this.#deps.record.state.service, state, sentence, why: { code }, output: [] }
+  }
+
+  #target(node: string): Target {
+    const { hosts, clock, record } = this.#deps
+    const ask: Target['ask'] = (endpoint, request, signal) =>
+      hosts.ask(node, endpoint, request, { signal })
+    return { ask, clock, service: record.state.service }
+  }
+}
+
+/** One host proves the new version. It cannot do that if it is drained, or runs no replica. */
+function canProve({ why }: RolloutOutcome): boolean {
+  return why.code !== 'rollout-drained' && why.code !== 'rollout-no-replica'
+}

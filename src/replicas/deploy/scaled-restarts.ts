@@ -1,0 +1,134 @@
+import type { RolloutReport } from '../../cluster/api/index.ts'
+import { messageOf } from '../../base/tools/index.ts'
+import { sharesIn } from '../../cluster/tags/index.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+import type { Scheduler } from '../scheduler/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
+import { type Rollout, toSentence } from './sentences.ts'
+
+interface RestartsDeps {
+  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly supervisor: Supervisor
+  readonly scheduler: Pick<Scheduler, 'setDeploying' | 'presentDeploy' | 'tookDeploy' | 'shareOf'>
+}
+
+type StartCanary = (signal: AbortSignal) => Promise<void>
+
+interface Renewal {
+  /** Aborted by the next renewal of the service. */
+  readonly replaced: AbortController
+  state: 'pulling' | 'placing' | 'replacing' | 'done'
+  /** Why the image could not be pulled. */
+  problem?: string
+}
+
+/**
+ * Gives this host the new version of services with `scale`. The supervisor replaces the replicas that run. But
+ * a host may have none, and may start one at any time. So it gets the image, too, and then notes its version.
+ */
+export class ScaledRestarts {
+  readonly #deps: RestartsDeps
+  /** The last one of each service. */
+  readonly #renewals = new Map<string, Renewal>()
+
+  constructor(deps: RestartsDeps) {
+    this.#deps = deps
+  }
+
+  /** Call it with the restart of the replicas. @param deploy undefined: an operator restarts only this host */
+  restart(template: ServiceSpec, deploy: number | undefined): void {
+    const { scheduler } = this.#deps
+    if (deploy === undefined) scheduler.setDeploying(template.name, false)
+    void this.#renew(template, deploy ?? scheduler.presentDeploy(template.name))
+  }
+
+  /** Gets the image, and then lets `start` start the canary. Its signal is aborted by the next restart. */
+  tryVersion(template: ServiceSpec, deploy: number | undefined, start: StartCanary): void {
+    this.#deps.scheduler.setDeploying(template.name, true)
+    void this.#renew(template, deploy, start)
+  }
+
+  /** Call it before the supervisor gets new settings. @param changed the names of the new and changed services */
+  configure(next: readonly ServiceSpec[], changed: readonly string[]): void {
+    const templates = next.filter(({ scale }) => scale !== undefined)
+    for (const [service, { replaced }] of this.#renewals) {
+      if (templates.some(({ name }) => name === service)) continue
+      replaced.abort()
+      this.#renewals.delete(service)
+    }
+    for (const template of templates) if (changed.includes(template.name)) void this.#renew(template)
+  }
+
+  /** Returns undefined if the replicas tell how far the rollout is. */
+  rollout(service: string): RolloutReport | undefined {
+    const { supervisor, scheduler } = this.#deps
+    const { state = 'done', problem } = this.#renewals.get(service) ?? {}
+    const report = (rolloutState: RolloutReport['state'], why: Rollout): RolloutReport => {
+      return { service, state: rolloutState, sentence: toSentence(why), why, output: [] }
+    }
+    if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
+    if (state === 'pulling') return report('running', { code: 'rollout-pulling' })
+    if (state === 'placing') return report('running', { code: 'rollout-starting', problem: undefined })
+    const own = scheduler.shareOf(service)
+    const instances = supervisor
+      .replicasOf(service)
+      .filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
+    const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
+    if (own?.isOutdated === true && state === 'done' && isSettled)
+      return report('done', { code: 'rollout-outdated', service })
+    if (instances.length > 0) return undefined
+    return own === undefined || mayStartOne(own, this.#otherShares(service))
+      ? report('running', { code: 'rollout-placing' })
+      : report('done', { code: 'rollout-no-replica' })
+  }
+
+  /** @param deploy the number to note when the host has no old replica in traffic. Undefined: none */
+  async #renew(template: ServiceSpec, deploy?: number, startCanary?: StartCanary): Promise<void> {
+    const { supervisor, scheduler } = this.#deps
+    const { name, image, pull_policy } = template
+    const renewal: Renewal = { replaced: new AbortController(), state: 'replacing' }
+    const { signal } = renewal.replaced
+    this.#renewals.get(name)?.replaced.abort()
+    this.#renewals.set(name, renewal)
+    const names = () => new Set(supervisor.replicasOf(name).map(status => status.name))
+    const before = names()
+    if (image !== undefined) {
+      renewal.state = 'pulling'
+      const isAlwaysPulled = pull_policy === 'always'
+      try {
+        await supervisor.pullImageOf(template, isAlwaysPulled)
+      } catch (failure) {
+        renewal.problem = messageOf(failure)
+        return
+      }
+      // A replica that has started during the pull has the old image.
+      if (isAlwaysPulled) for (const late of names()) if (!before.has(late)) supervisor.restart(late)
+    }
+    if (startCanary !== undefined) {
+      renewal.state = 'placing'
+      await startCanary(signal)
+    }
+    renewal.state = 'replacing'
+    const hasNoOld = () =>
+      supervisor.replicasOf(name).every(({ difference, state }) => !difference || state === 'stopping')
+    await supervisor.waitUntil(hasNoOld, undefined, signal)
+    if (deploy !== undefined && !signal.aborted) scheduler.tookDeploy(name, deploy)
+    renewal.state = 'done'
+  }
+
+  #otherShares(service: string): Share[] {
+    const { serf } = this.#deps
+    const self = serf.local()
+    const alive = serf.members().filter(({ name, status }) => status === 'alive' && name !== self.name)
+    return alive.flatMap(({ tags }) => sharesIn(tags).get(service) ?? [])
+  }
+}
+
+/** True while the ring has too few replicas, and the next one may go to this host. */
+function mayStartOne(own: Share, others: readonly Share[]): boolean {
+  const staying = others.filter(({ isEmptied, isOutdated }) => !isEmptied && !isOutdated)
+  const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
+  // Without room and without an obstacle, the host still asks its engine for the image.
+  return counted < own.number && own.obstacle === undefined && !own.isEmptied
+}

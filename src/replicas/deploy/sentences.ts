@@ -1,0 +1,83 @@
+/** Says how far the replacement of a service is. */
+import { age, count, ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import { DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
+import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
+import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
+
+/** How far the replacement of a service is. */
+export type Rollout =
+  | Extract<DrainAlert, { readonly code: 'turn-waits' }>
+  /** The outdated instance still runs, and waits for another service of this host. */
+  | { readonly code: 'rollout-waits' | 'rollout-stopping' }
+  /** The outdated instance has open requests. `long-requests`: it takes new ones, because it is the last server. */
+  | {
+      readonly code: 'rollout-draining' | 'rollout-long-requests'
+      readonly open: number
+      readonly atMostMs: number
+    }
+  /** The outdated instance still runs, because the image of the next one cannot be pulled. */
+  | { readonly code: 'rollout-no-image'; readonly problem: string }
+  /** The service has `scale`. `no-replica`: this host runs none, and need not. `placing`: the ring has too few. */
+  | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
+  /** The new settings are in force, but the host has missed a deploy. */
+  | { readonly code: 'rollout-outdated'; readonly service: string }
+  /** This host gets the image for the replicas that it may start later. */
+  | { readonly code: 'rollout-pulling' }
+  | { readonly code: 'rollout-pull-failed'; readonly problem: string }
+  /** An operator has drained the server before. */
+  | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
+  /** The first new replica of a deploy was stopped before it was proved. */
+  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
+  | { readonly code: 'rollout-drained'; readonly member: string }
+  /** The pool is undefined if nothing sends requests to the service. */
+  | {
+      readonly code: 'rollout-done'
+      readonly pool?: string
+      /** The pool's requests that have failed since the drain began. */
+      readonly failed?: number | undefined
+      /** The old instance's requests that were still open at its stop signal. */
+      readonly unfinished?: number | undefined
+      readonly hasFixedPort?: boolean
+      readonly also?: CheckLimit | undefined
+    }
+  | {
+      readonly code: 'rollout-starting'
+      readonly problem: string | undefined
+      readonly also?: ReadyAdvice | undefined
+    }
+  /** These balancers do not send requests to the new instance yet. */
+  | { readonly code: 'rollout-entering'; readonly balancers: readonly string[] }
+  /** No balancer has the pool of the service. */
+  | { readonly code: 'rollout-no-pool'; readonly pool: string }
+
+export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
+  'rollout-waits': 'waiting until the old instance may stop',
+  'rollout-no-image': ({ problem }) => say`the old instance keeps running: ${problem}`,
+  'rollout-no-replica': 'no replica runs on this host now; the next one starts with the new version',
+  'rollout-placing': 'waiting until the hosts have started the missing replicas',
+  'rollout-outdated': ({ service }) =>
+    say`in force, but this host has missed a deploy. When it has the new version, run: muster restart ${service}`,
+  'rollout-pulling': 'getting the image',
+  'rollout-pull-failed': ({ problem }) => say`this host cannot get the image: ${problem}`,
+  'rollout-draining': ({ atMostMs, open }) =>
+    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'open request')} of the old instance`,
+  'rollout-long-requests': ({ atMostMs, open }) =>
+    say`waiting at most ${age(atMostMs)} (see stop.drain) for ${count(open, 'long request')}, such as a WebSocket or a download. The old instance takes new requests meanwhile, because its pool has no other server. With \`port: auto\`, the new one would start now`,
+  'rollout-stopping': 'the old instance finishes its open requests, and stops',
+  'rollout-starting': ({ problem }) => say`starting${ifKnown`: ${problem}`}`,
+  'rollout-entering': ({ balancers }) => say`ready; waiting until it is in traffic on ${balancers}`,
+  'rollout-done': ({ pool, unfinished, failed, hasFixedPort }) =>
+    say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
+  'rollout-ejected': ({ balancers }) =>
+    say`the new instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
+  'rollout-canary-gone': ({ problem }) =>
+    say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
+  'rollout-drained': ({ member }) =>
+    say`ready, but gets no requests, because it is drained; to undo: muster drain --undo ${member}`,
+  'rollout-no-pool': ({ pool }) =>
+    say`ready, but gets no requests: no balancer has a pool ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the balancers`,
+}
+
+export const toSentence = sentenceMaker<Rollout | ServiceMessage>({
+  code: { ...ROLLOUT_SENTENCES, ...SERVICE_REASONS, ...DRAIN_ALERTS },
+})

@@ -1,0 +1,56 @@
+import type { Handlers } from '../../cluster/api/index.ts'
+import { type Clock, type Log, type Scope, StateFile } from '../../base/tools/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import type { CompleteDeploys } from '../scheduler/index.ts'
+import type { Hosts } from './hosts.ts'
+import { DeployJobs } from './jobs.ts'
+import { SavedDeploys } from './record.ts'
+import { Releases, type ReleasesDeps } from './releases.ts'
+import { ReportedDeploys } from './reported-deploys.ts'
+
+interface DeploysDeps extends ReleasesDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly journal: Pick<Journal, 'append'>
+  readonly hosts: Hosts
+  readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
+  /** The file that keeps how far the last deploys have come. */
+  readonly path: string
+}
+
+interface Deploys {
+  readonly handlers: Partial<Handlers>
+  readonly reported: ReportedDeploys
+  /** Ends the deploys that this agent runs. Call it as soon as the agent begins to end. */
+  readonly stop: () => Promise<void>
+}
+
+/** Lets this agent run deploys and releases, and hear of the deploys of others. */
+export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
+  const reported = scope.use(new ReportedDeploys(deps))
+  const releases = new Releases(deps)
+  const jobs = new DeployJobs({ ...deps, reported, file: new StateFile(deps.path, SavedDeploys) })
+  await jobs.load()
+  scope.defer(() => jobs.stop())
+  const handlers: Partial<Handlers> = {
+    'POST /v1/deploy': request => jobs.begin(request),
+    'GET /v1/deploy': request => jobs.report(request),
+    'POST /v1/deploy-interrupt': ({ id }) => {
+      jobs.interrupt(id)
+      return { stop: 'begun' }
+    },
+    'POST /v1/deploy-progress': progress => reported.report(progress),
+    'DELETE /v1/deploy': ({ service, user }) => {
+      reported.stop(service, user)
+      return { stop: 'begun' }
+    },
+    'POST /v1/release': request => releases.begin(request, 'in-force'),
+    'POST /v1/planned-release': request => releases.begin(request, 'files'),
+    'GET /v1/release': ({ id, after = 0 }) => releases.report(id, after),
+    'DELETE /v1/release': ({ id }) => {
+      releases.stop(id)
+      return { stop: 'begun' }
+    },
+  }
+  return { handlers, reported, stop: () => jobs.stop() }
+}

@@ -1,0 +1,76 @@
+import type { RolloutReport } from '../../cluster/api/index.ts'
+import { type Clock, sleep } from '../../base/tools/index.ts'
+
+interface TrialDeps {
+  readonly clock: Clock
+  /** @throws NotFoundError */
+  readonly rolloutOf: (service: string) => Promise<RolloutReport>
+  /** True while an instance with other settings is left. */
+  readonly hasOutdated: () => boolean
+  /** Puts the previous configuration in force again. Never rejects. */
+  readonly undo: (reason: string) => Promise<void>
+}
+
+const POLL_MS = 500
+/** The new instances work. The rollout waits only for balancers or other hosts, perhaps for ever. */
+const WAITS_FOR_OTHERS = ['rollout-entering', 'rollout-placing']
+
+/** Watches a change that replaces working services. If a new instance fails, the whole change is undone. */
+export class Trial {
+  /** The new and the changed services. */
+  readonly services: readonly string[]
+  readonly #deps: TrialDeps
+  #isRunning = true
+  #failure: Promise<RolloutReport> | undefined
+
+  constructor(services: readonly string[], deps: TrialDeps) {
+    this.services = services
+    this.#deps = deps
+    void this.#watch()
+  }
+
+  get isRunning(): boolean {
+    return this.#isRunning
+  }
+
+  /** Nothing is undone after this call. */
+  end(): void {
+    this.#isRunning = false
+  }
+
+  /** Reports a failure only after the undo, and from then on, although the old version works. */
+  async rollout(service: string): Promise<RolloutReport> {
+    const report = await (this.#failure ?? this.#deps.rolloutOf(service))
+    if (this.#isRunning && hasFailed(report)) this.#failure = this.#undo(report)
+    const failure = await this.#failure
+    if (failure === undefined) return report
+    const cause =
+      failure.service === service
+        ? failure.sentence
+        : `${failure.service} has failed: ${failure.sentence}`
+    return { ...failure, service, sentence: `${cause}. The previous configuration is in force again` }
+  }
+
+  async #undo(report: RolloutReport): Promise<RolloutReport> {
+    this.end()
+    await this.#deps.undo(`${report.service} has failed with it: ${report.sentence}`)
+    return report
+  }
+
+  async #watch(): Promise<void> {
+    while (this.#isRunning) {
+      await sleep(this.#deps.clock, POLL_MS)
+      if (!this.#isRunning) return
+      // The supervisor of an agent that has ended knows no service.
+      const asked = this.services.map(service => this.rollout(service).catch(() => undefined))
+      const isSettled = (report: RolloutReport | undefined) =>
+        report?.state !== 'running' || WAITS_FOR_OTHERS.includes(report.why.code)
+      if ((await Promise.all(asked)).every(isSettled) && !this.#deps.hasOutdated()) this.end()
+    }
+  }
+}
+
+/** A pool that no balancer has yet is no fault of this host's configuration. */
+function hasFailed({ state, why }: RolloutReport): boolean {
+  return state === 'failed' && why.code !== 'rollout-no-pool'
+}

@@ -1,0 +1,174 @@
+/** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
+import { sumOf } from '../../base/tools/index.ts'
+import type { Peer, Share } from '../../cluster/tags/share.ts'
+
+/** A living host of one service. */
+export interface Host {
+  readonly name: string
+  readonly share: Share
+  /** The host's replicas of all other services. */
+  readonly otherLoad: number
+}
+
+/** Returns a member as a host of a service. Undefined if it does not have the service. */
+export function hostOf(
+  service: string,
+  { name, shares }: Pick<Peer, 'name' | 'shares'>,
+): Host | undefined {
+  const share = shares.get(service)
+  return (
+    share && {
+      name,
+      share,
+      otherLoad: sumOf([...shares.values()], other => other.serving) - share.serving,
+    }
+  )
+}
+
+/** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for an emptied one. */
+export function leaveRankOf({ isEmptied, isOutdated }: Share): number {
+  return isEmptied ? 2 : Number(isOutdated)
+}
+
+export function total(
+  hosts: readonly Host[],
+  field: 'serving' | 'starting' | 'failed' | 'marked',
+): number {
+  return sumOf(hosts, host => host.share[field])
+}
+
+/**
+ * Deals out starts, and returns how many each host gets. The order: stable hosts, fewest replicas of the
+ * service, fewest other replicas, rendezvous hash. A host that runs out of room says so, and the rest is dealt again.
+ */
+export function dealStarts(
+  service: string,
+  hosts: readonly Host[],
+  count: number,
+): Map<string, number> {
+  return deal(hosts, count, ({ name, share, otherLoad }) => ({
+    key: [
+      Number(share.isUnstable),
+      share.serving + share.starting + share.failed,
+      otherLoad,
+      -hashOf(service, name),
+    ],
+    limit: count,
+  }))
+}
+
+/**
+ * Deals out drains, and returns how many each host gets. The order: emptied, outdated and unstable hosts, most
+ * replicas of the service, most other replicas, rendezvous hash. But an unstable host keeps one replica, if
+ * only one other host would have any.
+ */
+export function dealDrains(
+  service: string,
+  hosts: readonly Host[],
+  count: number,
+): Map<string, number> {
+  const dealt = deal(hosts, count, ({ name, share, otherLoad }) => ({
+    key: [
+      -2 * leaveRankOf(share) - Number(share.isUnstable),
+      -share.serving,
+      -otherLoad,
+      hashOf(service, name),
+    ],
+    limit: share.serving,
+  }))
+  const crowded = hostWithAll(hosts, ({ name, share }) => share.serving - (dealt.get(name) ?? 0))
+  const spared = hosts
+    .filter(host => host !== crowded && dealt.has(host.name) && leaveRankOf(host.share) === 0)
+    .map(({ name }) => name)
+    .sort()[0]
+  if (crowded === undefined || spared === undefined) return dealt
+  return dealt
+    .set(spared, (dealt.get(spared) ?? 0) - 1)
+    .set(crowded.name, (dealt.get(crowded.name) ?? 0) + 1)
+}
+
+/** Returns the only host with replicas, if it has several. The loss of that host would leave no server. */
+export function hostWithAll(
+  hosts: readonly Host[],
+  countOf = (host: Host) => host.share.serving,
+): Host | undefined {
+  const [first, second] = hosts.filter(host => countOf(host) > 0)
+  return first !== undefined && second === undefined && countOf(first) > 1 ? first : undefined
+}
+
+/**
+ * Returns the host that should start one more replica, so that a host with at least two more can drain one.
+ * Nothing moves until exactly `number` replicas serve. An unstable host is better only than no second host.
+ */
+export function receiverOfMove(
+  service: string,
+  hosts: readonly Host[],
+  number: number,
+): string | undefined {
+  const isBusy = ({ share }: Host) =>
+    share.starting + share.failed > 0 || (leaveRankOf(share) > 0 && share.serving > 0)
+  if (total(hosts, 'serving') !== number || hosts.some(isBusy)) return undefined
+  const most = hosts.reduce((count, { share }) => Math.max(count, share.serving), 0)
+  const takesAny = hostWithAll(hosts) !== undefined
+  const takers = hosts.filter(
+    ({ share }) =>
+      share.room > 0 &&
+      leaveRankOf(share) === 0 &&
+      (takesAny || !share.isUnstable) &&
+      share.serving + 2 <= most,
+  )
+  return [...dealStarts(service, takers, 1).keys()][0]
+}
+
+/** Tells how the replicas of a service are spread, by the shares of all living members. */
+export function spreadOf(
+  service: string,
+  members: readonly Pick<Peer, 'name' | 'shares'>[],
+): { readonly receiver: string | undefined; readonly isChanging: boolean } {
+  const hosts = members.flatMap(member => hostOf(service, member) ?? [])
+  const number = Math.max(0, ...hosts.map(({ share }) => share.number))
+  return {
+    receiver: receiverOfMove(service, hosts, number),
+    isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > number,
+  }
+}
+
+interface Place {
+  /** The lowest key is first. `level` grows with each one that the host gets. */
+  readonly key: [group: number, level: number, load: number, hash: number]
+  readonly limit: number
+}
+
+function deal(
+  hosts: readonly Host[],
+  count: number,
+  placeOf: (host: Host) => Place,
+): Map<string, number> {
+  const dealt = new Map<string, number>()
+  if (count <= 0) return dealt
+  const places = hosts
+    .map(host => ({ name: host.name, ...placeOf(host) }))
+    .filter(place => place.limit > 0)
+    .sort((a, b) => (a.name < b.name ? -1 : 1)) // for equal hashes
+  for (let left = count; left > 0 && places.length > 0; left--) {
+    const first = places.reduce((best, place) => (isBefore(place, best) ? place : best))
+    dealt.set(first.name, (dealt.get(first.name) ?? 0) + 1)
+    first.key[1]++
+    if (dealt.get(first.name) === first.limit) places.splice(places.indexOf(first), 1)
+  }
+  return dealt
+}
+
+function isBefore({ key: a }: Place, { key: b }: Place): boolean {
+  return (a[0] - b[0] || a[1] - b[1] || a[2] - b[2] || a[3] - b[3]) < 0
+}
+
+/** FNV-1a. The last steps mix the bits, because names of hosts often differ only in their last letter. */
+function hashOf(service: string, host: string): number {
+  const text = `${service}/${host}`
+  let hash = 0x811c9dc5
+  for (let i = 0; i < text.length; i++) hash = Math.imul(hash ^ text.charCodeAt(i), 0x01000193)
+  hash = Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
+  hash = Math.imul(hash ^ (hash >>> 13), 0xc2b2ae35)
+  return (hash ^ (hash >>> 16)) >>> 0
+}

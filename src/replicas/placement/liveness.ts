@@ -1,0 +1,156 @@
+/** Finds dead hosts sooner than gossip does, which takes 7 s or more. */
+import { groupBy } from '../../base/tools/index.ts'
+import type { Pass } from './pass.ts'
+import { Returns } from './returns.ts'
+import { isSameShare, type World } from './world.ts'
+import type { Peer } from '../../cluster/tags/share.ts'
+
+/** A host is silent after two asks without an answer. A wrong verdict costs only a replica too many. */
+const TRIES = 2
+const TRY_MS = 150
+/** The pause before a host is asked again, whether it was silent or has answered. */
+const ASK_AGAIN_MS = 1_000
+
+interface Watched {
+  peer: Peer
+  heardAtMs: number
+  /** The asks since the last sign of life. Undefined while nobody doubts the host. */
+  probe: { tries: number; nextAtMs: number; isSilent: boolean } | undefined
+  isLost: boolean
+  readonly returns: Returns
+}
+
+/** Knows which peers are silent, which are lost, and which come and go. */
+export class Liveness {
+  readonly #watched = new Map<string, Watched>()
+  #world: World | undefined
+  #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []
+
+  /** Takes the news, and asks the hosts that a balancer has found down. */
+  update(world: World, pass: Pass): void {
+    this.#world = world
+    if (world.services.length === 0) return this.reset()
+    for (const peer of world.peers) this.#see(peer, pass)
+    if (this.#watched.size > world.peers.length)
+      for (const name of this.#watched.keys())
+        if (!world.peers.some(peer => peer.name === name)) this.#watched.delete(name)
+    this.#balancers = [
+      { name: world.self, balancer: world.balancer },
+      ...world.peers.filter(peer => peer.status === 'alive'),
+    ].filter(node => node.balancer !== undefined)
+    for (const watched of this.#watched.values()) this.#judge(watched, world, pass)
+  }
+
+  /** Begins to ask a host or a balancer whether it is there. */
+  doubt(host: string, pass: Pass): void {
+    const watched = this.#watched.get(host)
+    if (watched === undefined) return
+    if (pass.hasReached(watched.heardAtMs + ASK_AGAIN_MS))
+      watched.probe ??= { tries: 0, nextAtMs: pass.nowMs, isSilent: false }
+  }
+
+  /** Sends the asks that are due. */
+  ask(pass: Pass): void {
+    const due: Peer[] = []
+    for (const { peer, probe } of this.#watched.values()) {
+      if (probe === undefined || !pass.hasReached(probe.nextAtMs)) continue
+      probe.tries++
+      probe.nextAtMs = pass.nowMs + (probe.isSilent ? ASK_AGAIN_MS : TRY_MS)
+      pass.wakeAt(probe.nextAtMs)
+      due.push(peer)
+    }
+    for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
+      const names = peers.map(peer => peer.name)
+      // A balancer without the service answers with an empty share.
+      pass.ask(service ?? this.#world?.services[0]?.name ?? '', names)
+    }
+  }
+
+  heard(host: string, nowMs: number): void {
+    const watched = this.#watched.get(host)
+    if (watched === undefined) return
+    if (watched.isLost) watched.returns.add(nowMs)
+    Object.assign(watched, { heardAtMs: nowMs, probe: undefined, isLost: false })
+  }
+
+  /** Forgets all verdicts. They are worthless if this host was the one that was away. */
+  reset(): void {
+    this.#watched.clear()
+  }
+
+  isSilent(host: string): boolean {
+    return this.#watched.get(host)?.probe?.isSilent === true
+  }
+
+  /** True if the host was silent and down at once, and has given no sign of life since. */
+  isLost(host: string): boolean {
+    return this.#watched.get(host)?.isLost === true
+  }
+
+  /** True if all balancers that can tell have the host's servers down. */
+  isDown(host: string): boolean {
+    const witnesses = this.#witnesses(host)
+    return witnesses.length > 0 && witnesses.every(witness => witness.saysDown)
+  }
+
+  comesAndGoes(host: string, pass: Pass): boolean {
+    return this.#watched.get(host)?.returns.areTooMany(pass) === true
+  }
+
+  #see(peer: Peer, pass: Pass): void {
+    const watched = this.#watched.get(peer.name)
+    if (watched === undefined) {
+      const returns = new Returns()
+      this.#watched.set(peer.name, {
+        peer,
+        heardAtMs: -Infinity,
+        probe: undefined,
+        isLost: false,
+        returns,
+      })
+      return
+    }
+    const { peer: before, probe, isLost } = watched
+    watched.peer = peer
+    const isAlive = peer.status === 'alive'
+    const hasNews = probe !== undefined && !haveSameShares(peer, before)
+    const hasBooted = peer !== before && isSettling(peer) && !isSettling(before)
+    if (isAlive && (before.status !== 'alive' || (isLost && hasNews) || hasBooted))
+      watched.returns.add(pass.nowMs)
+    if (!isAlive || hasNews) Object.assign(watched, { probe: undefined, isLost: false })
+    else if (probe !== undefined && probe.tries >= TRIES && pass.nowMs >= probe.nextAtMs)
+      probe.isSilent = true
+  }
+
+  #judge(watched: Watched, world: World, pass: Pass): void {
+    const { name, status, shares } = watched.peer
+    if (status !== 'alive' || watched.isLost) return
+    const hasServers = world.services.some(
+      service => service.pool !== undefined && (shares.get(service.name)?.serving ?? 0) > 0,
+    )
+    const witnesses = hasServers ? this.#witnesses(name) : []
+    if (!witnesses.some(witness => witness.saysDown)) return
+    this.doubt(name, pass)
+    // A balancer that disagrees may have lost its power, too.
+    for (const witness of witnesses) if (!witness.saysDown) this.doubt(witness.name, pass)
+    watched.isLost = this.isSilent(name) && this.isDown(name)
+  }
+
+  #witnesses(host: string): { name: string; saysDown: boolean }[] {
+    return this.#balancers
+      .filter(({ name }) => name !== host && !this.isSilent(name))
+      .map(({ name, balancer }) => ({ name, saysDown: balancer?.isDown(host) === true }))
+  }
+
+  #sharedService(peer: Peer): string | undefined {
+    return this.#world?.services.find(service => peer.shares.has(service.name))?.name
+  }
+}
+
+function isSettling({ shares }: Peer): boolean {
+  return [...shares.values()].some(share => share.isSettling)
+}
+
+function haveSameShares({ shares: a }: Peer, { shares: b }: Peer): boolean {
+  return a.size === b.size && [...a].every(([service, share]) => isSameShare(share, b.get(service)))
+}

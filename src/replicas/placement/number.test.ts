@@ -1,0 +1,34 @@
+import { expect, test } from 'vitest'
+import { emptyShare, type Share } from '../../cluster/tags/share.ts'
+import { numberInForce } from './index.ts'
+
+const host = (fields: Partial<Share> = {}) => emptyShare({ min: 3, max: 12, pool: 'web', ...fields })
+
+function numberOf(shares: Share[], wanted: number[], override?: number): number {
+  const balancers = wanted.map(number => ({ wanted: new Map([['web', number]]) }))
+  return numberInForce({ override, shares, balancers })
+}
+
+test('the balancer that wants most decides, within the limits', () => {
+  expect([[4, 7], [0], [99]].map(wanted => numberOf([host({ number: 9 })], wanted))).toEqual([7, 3, 12])
+})
+
+test("an operator's number beats the limits and the traffic", () => {
+  expect([0, 20].map(override => numberOf([host()], [7], override))).toEqual([0, 20])
+})
+
+test('of hosts with different limits, the highest min and the highest max count', () => {
+  const shares = [host({ min: 5, max: 6 }), host({ min: 1, max: 20 })]
+
+  expect([numberOf(shares, [0]), numberOf(shares, [99])]).toEqual([5, 20])
+})
+
+test('without a balancer the last number stays, and a rebooted host does not bring back an old one', () => {
+  const rebooted = host({ number: 12, isSettling: true })
+
+  expect(numberOf([host({ number: 5 }), rebooted], [])).toBe(5)
+})
+
+test('after a power cut everywhere, a host that knows no number yet does not erase the saved one', () => {
+  expect(numberOf([host(), host({ number: 8, isSettling: true })], [])).toBe(8)
+})

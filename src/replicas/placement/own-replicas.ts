@@ -1,0 +1,94 @@
+import { backoffMs } from '../../base/tools/index.ts'
+import type { Pass } from './pass.ts'
+import type { OwnService, Replica } from './world.ts'
+
+/** Failed starts bar a host for 20, 40, 80 and then 160 s. */
+const BAR = { minMs: 20_000, maxMs: 160_000 }
+/** After the bar, the host stays last in line for this long. Else replicas would move back to it at once. */
+const PROBATION_MS = 300_000
+/** A replica that serves for this long shows that starts work again. */
+const PROOF_MS = 10_000
+
+interface History {
+  isServing: boolean
+  /** When `isServing` last changed. */
+  sinceMs: number
+  /** Stays true through the supervisor's restarts, until the replica has proved itself. */
+  hasFailed: boolean
+}
+
+/** The names of this host's replicas by their use. In each list, the first to stop comes first. */
+export interface SortedReplicas {
+  readonly serving: readonly string[]
+  readonly starting: readonly string[]
+  readonly failed: readonly string[]
+  /** Starts have failed lately, so the host starts a replica only if no other host can. */
+  readonly isBarred: boolean
+  readonly isOnProbation: boolean
+}
+
+/** Follows this host's replicas of one service, and remembers failed starts. */
+export class OwnReplicas {
+  #histories = new Map<string, History>()
+  #bar: { fromMs: number; forMs: number; count: number } | undefined
+  #deploy: number | undefined
+  #isDeploying = false
+
+  sort(service: OwnService, pass: Pass): SortedReplicas {
+    const isProved = this.#isDeploying && service.isDeploying !== true
+    if (isProved || service.deploy !== this.#deploy) this.#bar = undefined // a new version gets a new chance
+    this.#deploy = service.deploy
+    this.#isDeploying = service.isDeploying === true
+    const replicas = service.replicas.filter(replica => replica.state !== 'stopping')
+    this.#histories = new Map(
+      replicas.map(replica => [replica.name, this.#follow(replica, service, pass)]),
+    )
+    const sorted = [...this.#histories].sort(
+      ([nameA, a], [nameB, b]) =>
+        Number(b.hasFailed) - Number(a.hasFailed) ||
+        nameB.length - nameA.length ||
+        (nameA < nameB ? 1 : -1),
+    )
+    const namesOf = (matches: (history: History) => boolean) =>
+      sorted.filter(([, history]) => matches(history)).map(([name]) => name)
+    const failed = namesOf(({ isServing, hasFailed }) => !isServing && hasFailed)
+    const barEndMs = this.#bar === undefined ? -Infinity : this.#bar.fromMs + this.#bar.forMs
+    if (failed.length === 0 && pass.hasReached(barEndMs + PROBATION_MS)) this.#bar = undefined
+    const isBarred = sorted.some(([, history]) => history.hasFailed) || !pass.hasReached(barEndMs)
+    return {
+      serving: namesOf(({ isServing }) => isServing),
+      starting: namesOf(({ isServing, hasFailed }) => !isServing && !hasFailed),
+      failed,
+      isBarred,
+      isOnProbation: isBarred || this.#bar !== undefined,
+    }
+  }
+
+  #follow({ name, state }: Replica, { startMsMax }: OwnService, pass: Pass): History {
+    const isServing = state === 'serving'
+    const history = this.#histories.get(name) ?? { isServing, sinceMs: pass.nowMs, hasFailed: false }
+    if (history.isServing !== isServing) Object.assign(history, { isServing, sinceMs: pass.nowMs })
+    if (isServing) {
+      const isOnTrial = history.hasFailed || history.sinceMs > (this.#bar?.fromMs ?? Infinity)
+      if (isOnTrial && pass.hasReached(history.sinceMs + PROOF_MS)) {
+        history.hasFailed = false
+        this.#bar = undefined
+      }
+    } else if (
+      !history.hasFailed &&
+      (state === 'failed' || pass.hasReached(history.sinceMs + startMsMax))
+    ) {
+      history.hasFailed = true
+      this.#barHost(pass.nowMs)
+    }
+    return history
+  }
+
+  /** Starts that fail during one bar are one failure. */
+  #barHost(nowMs: number): void {
+    const bar = this.#bar
+    if (bar !== undefined && nowMs < bar.fromMs + bar.forMs) return
+    const earlierBars = bar?.count ?? 0
+    this.#bar = { fromMs: nowMs, forMs: backoffMs(BAR, earlierBars), count: earlierBars + 1 }
+  }
+}

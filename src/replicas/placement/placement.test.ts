@@ -1,0 +1,331 @@
+/** One host's decisions, with peers that the test plays. `lab/simulator/placement` tests whole rings. */
+import fc from 'fast-check'
+import { expect, test } from 'vitest'
+import {
+  type Effect,
+  type OwnService,
+  Placement,
+  type Replica,
+  readSavedPlacement,
+  type SavedPlacement,
+} from './index.ts'
+import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+
+const LIMITS = { min: 3, max: 3, pool: 'web' }
+
+function peer(name: string, fields: Partial<Share> = {}, status: Peer['status'] = 'alive'): Peer {
+  const share = emptyShare({ ...LIMITS, number: 3, serving: 1, ...fields })
+  return { name, status, shares: new Map([['web', share]]), balancer: undefined }
+}
+
+function balancer(name: string, down: readonly string[] = [], wanted?: number): Peer {
+  const view = {
+    wanted: new Map(wanted === undefined ? [] : [['web', wanted]]),
+    isDown: (host: string) => down.includes(host),
+  }
+  return { name, status: 'alive', shares: new Map(), balancer: view }
+}
+
+function replicas(...states: Replica['state'][]): Replica[] {
+  return states.map((state, i) => ({ name: i === 0 ? 'web' : `web-${i + 1}`, state }))
+}
+
+/** The host `self`. Its starts never end by themselves, and its stops end at once. */
+class TestHost {
+  nowMs = 0
+  peers: Peer[]
+  service: OwnService
+  expectsPeers = true
+  share: Share | undefined
+  /** Returns a peer's answer. By default, each peer answers with its announcement. */
+  answerOf = (name: string): Share | undefined =>
+    this.peers.find(other => other.name === name)?.shares.get('web') ?? emptyShare()
+  readonly placement: Placement
+
+  constructor(own: Partial<OwnService>, peers: Peer[], saved?: SavedPlacement) {
+    this.placement = new Placement(saved, 0)
+    this.peers = peers
+    const { obstacle, isEmptied, isOutdated } = emptyShare()
+    const usual = {
+      name: 'web',
+      room: 9,
+      override: undefined,
+      startMsMax: 60_000,
+      replicas: replicas('serving'),
+    }
+    this.service = { ...LIMITS, ...usual, obstacle, isEmptied, isOutdated, deploy: 0, ...own }
+  }
+
+  set(fields: Partial<OwnService>): void {
+    this.service = { ...this.service, ...fields }
+  }
+
+  silence(...names: string[]): void {
+    const { answerOf } = this
+    this.answerOf = name => (names.includes(name) ? undefined : answerOf(name))
+  }
+
+  /** Decides now, and whenever placement asks for it. Returns lines such as `300 start too-few`. */
+  run(forMs: number): string[] {
+    const fromMs = this.nowMs
+    const lines: string[] = []
+    for (;;) {
+      const { peers, expectsPeers } = this
+      const world = { self: 'self', services: [this.service], balancer: undefined, peers, expectsPeers }
+      const { effects, shares, nextAtMs = Infinity } = this.placement.decide(world, this.nowMs)
+      this.share = shares.get('web')
+      for (const effect of effects) {
+        if (effect.kind !== 'ask')
+          lines.push(`${this.nowMs - fromMs} ${effect.kind} ${effect.cause.code}`)
+        this.#perform(effect)
+      }
+      if (effects.length > 0) continue
+      expect(nextAtMs).toBeGreaterThan(this.nowMs)
+      this.nowMs = Math.min(nextAtMs, fromMs + forMs)
+      if (nextAtMs > fromMs + forMs) return lines
+    }
+  }
+
+  #perform(effect: Effect): void {
+    const { room, replicas } = this.service
+    if (effect.kind === 'start') {
+      const name = `web-${this.nowMs}${replicas.length}`
+      this.set({ room: room - 1, replicas: [...replicas, { name, state: 'starting' }] })
+    } else if (effect.kind === 'stop')
+      this.set({ room: room + 1, replicas: replicas.filter(({ name }) => name !== effect.replica) })
+    else
+      for (const name of effect.hosts) {
+        const share = this.answerOf(name)
+        if (share !== undefined) this.placement.answered(effect.id, name, share, this.nowMs)
+      }
+  }
+}
+
+/** Returns a host that has been at rest for a while. By default it is one of three, and each has a replica. */
+function hostAtRest(own: Partial<OwnService> = {}, peers = [peer('a'), peer('b')]): TestHost {
+  const host = new TestHost(own, peers)
+  expect(host.run(20_000)).toEqual([])
+  return host
+}
+
+test('a host without any peers starts its replicas at once', () => {
+  const host = new TestHost({ replicas: [] }, [])
+  host.expectsPeers = false
+
+  expect(host.run(1_000)).toEqual(Array(3).fill('0 start too-few'))
+})
+
+test('a booted host waits 3 s after its first contact, and 12 s without one', () => {
+  const start = (peers: Peer[]) => new TestHost({ replicas: [] }, peers).run(20_000)[0]
+
+  expect([start([balancer('lb')]), start([])]).toEqual(['3000 start too-few', '12000 start too-few'])
+})
+
+test('the only host of a service starts its last number at once after a reboot', () => {
+  const before = hostAtRest({ min: 1, max: 9, replicas: replicas('serving', 'serving') }, [
+    balancer('lb', [], 2),
+  ])
+  const saved = readSavedPlacement(
+    JSON.parse(JSON.stringify(before.placement.saved(before.nowMs))),
+    60_000,
+  )
+
+  expect(new TestHost({ min: 1, max: 9, replicas: [] }, [], saved).run(1_000)).toEqual(
+    Array(2).fill('0 start too-few'),
+  )
+})
+
+test('a new agent without its file keeps the replicas that it has adopted', () => {
+  const host = new TestHost({ min: 1, max: 9, replicas: replicas('serving', 'serving', 'serving') }, [])
+
+  expect(host.run(60_000)).toEqual([])
+})
+
+test('a new host is stable after one boot and one restart of its agent, and unstable after one more', () => {
+  let host = new TestHost({}, [peer('a')])
+  const isUnstableAfter = [1, 2, 3].map(() => {
+    host = new TestHost({}, [peer('a')], host.placement.saved(host.nowMs))
+    host.run(5_000)
+    return host.share?.isUnstable
+  })
+
+  expect(isUnstableAfter).toEqual([false, false, true])
+})
+
+test('a saved file of another form is refused', () => {
+  const service = { name: 'web', number: 1e9, hosts: 1 }
+  const files = [
+    null,
+    7,
+    {},
+    { returnsMsAgo: [-1], services: [] },
+    { returnsMsAgo: [], services: [service] },
+  ]
+
+  for (const json of files) expect(readSavedPlacement(json, 0)).toBeUndefined()
+})
+
+test('a silent host whose servers are down is replaced after 300 ms', () => {
+  const host = hostAtRest()
+  host.peers.push(balancer('lb', ['a']))
+  host.silence('a')
+
+  expect(host.run(5_000)).toEqual(['300 start host-lost'])
+})
+
+test('a host is not replaced if it answers, if one balancer reaches it, or if it only runs workers', () => {
+  const [answering, reached] = [hostAtRest(), hostAtRest()]
+  const worker = hostAtRest({ pool: undefined })
+  for (const host of [answering, reached, worker]) host.peers.push(balancer('lb', ['a']))
+  reached.peers.push(balancer('lb-2'))
+  for (const host of [reached, worker]) host.silence('a')
+
+  for (const host of [answering, reached, worker]) expect(host.run(5_000)).toEqual([])
+})
+
+test('a balancer that has died with the host does not delay the replacement', () => {
+  const host = hostAtRest()
+  host.peers.push(balancer('lb', ['a']), balancer('lb-2'))
+  host.silence('a', 'lb-2')
+
+  expect(host.run(5_000)).toEqual(['300 start host-lost'])
+})
+
+test('a host that is first in line is skipped after 0.8 s if it is silent, and after 10 s if it starts nothing', () => {
+  const start = (...silent: string[]) => {
+    const host = hostAtRest({}, [peer('a', { serving: 2 }), peer('b', { serving: 0 })])
+    host.peers = [peer('a'), peer('b', { serving: 0, room: 1 })]
+    host.silence(...silent)
+    return host.run(20_000)
+  }
+
+  expect([start('b'), start()]).toEqual([['800 start too-few'], ['10300 start too-few']])
+})
+
+test('a member that claims a start for ever is not counted on for ever', () => {
+  const host = hostAtRest()
+  host.peers = [peer('a'), peer('b', { serving: 0, starting: 200 })]
+
+  expect(host.run(80_000)).toEqual(['70300 start too-few'])
+})
+
+test('a replica is drained only if the answers confirm the surplus', () => {
+  const drainIf = (answer: Partial<Share>) => {
+    const host = hostAtRest()
+    host.set({ replicas: replicas('serving', 'serving') })
+    host.answerOf = name => peer(name, name === 'a' ? answer : {}).shares.get('web')
+    return host.run(30_000)
+  }
+
+  expect(drainIf({})).toEqual(['1000 stop too-many'])
+  for (const answer of [{ serving: 0 }, { marked: 1 }, { number: 4 }, { isEmptied: true }])
+    expect(drainIf(answer)).toEqual([])
+})
+
+test('a member that never answers delays a drain by 10 s', () => {
+  const host = hostAtRest()
+  host.set({ replicas: replicas('serving', 'serving') })
+  host.silence('a')
+
+  expect(host.run(30_000)).toEqual(['11000 stop too-many'])
+})
+
+test('a drain does not count on a host that answers, but gets no traffic', () => {
+  const host = hostAtRest()
+  host.set({ replicas: replicas('serving', 'serving') })
+  host.peers.push(balancer('lb', ['a']))
+
+  expect(host.run(30_000)).toEqual([])
+})
+
+test('an outdated host starts an old version only if no other host can serve', () => {
+  const host = hostAtRest({ isOutdated: true, replicas: [] }, [peer('a')])
+  host.peers = [peer('a', {}, 'failed')]
+
+  expect(host.run(1_000)).toEqual(Array(3).fill('0 start host-lost'))
+})
+
+test('a failed replica stays until its replacement serves', () => {
+  const host = hostAtRest()
+  host.set({ replicas: replicas('failed') })
+  host.peers = [peer('a', { starting: 1 }), peer('b')]
+
+  expect(host.run(5_000)).toEqual([])
+  expect(host.share).toMatchObject({ failed: 1, room: 0, obstacle: 'starts-fail' })
+  host.peers = [peer('a', { serving: 2 }), peer('b')]
+  expect(host.run(1_000)).toEqual(['0 stop starts-fail'])
+})
+
+test('a barred host starts a replica that no other host can take', () => {
+  const host = hostAtRest()
+  host.set({ replicas: replicas('failed') })
+  host.peers = [peer('a', { serving: 2 }), peer('b')]
+  host.run(1_000)
+  host.peers = [peer('a', { serving: 2 }), peer('b', {}, 'failed')]
+
+  expect(host.run(1_000)).toEqual(['300 start host-lost'])
+})
+
+test('a host that has lost most others carries twice its usual load, and all if a balancer reaches it', () => {
+  const names = ['a', 'b', 'c', 'd', 'e']
+  const host = hostAtRest(
+    { min: 6, max: 6 },
+    names.map(name => peer(name)),
+  )
+  host.peers = names.map(name => peer(name, {}, 'failed'))
+
+  expect(host.run(5_000)).toHaveLength(1)
+  expect(host.share?.obstacle).toBe('hosts-missing')
+  host.peers.push(balancer('lb'))
+  expect(host.run(5_000)).toHaveLength(4)
+})
+
+test('free memory that wavers does not change the announcement', () => {
+  const host = hostAtRest({ room: 0, obstacle: 'no-memory' })
+  const first = host.share
+
+  for (let i = 0; i < 20; i++) {
+    host.set(i % 2 === 0 ? { room: 1, obstacle: undefined } : { room: 0, obstacle: 'no-memory' })
+    host.run(5_000)
+    expect(host.share).toEqual(first)
+  }
+  host.set({ room: 1, obstacle: undefined })
+  host.run(31_000)
+  expect(host.share?.room).toBe(1)
+})
+
+test('whatever members claim, a host starts no more than its room, and an emptied host nothing', () => {
+  const count = fc.constantFrom(0, 0, 1, 200)
+  const number = fc.constantFrom(0, 3, 1_000)
+  const claim = fc.record({
+    min: number,
+    max: number,
+    number,
+    serving: count,
+    starting: count,
+    failed: count,
+    marked: count,
+    room: count,
+    isEmptied: fc.boolean(),
+  })
+  let starts = 0
+
+  fc.assert(
+    fc.property(
+      fc.array(claim, { maxLength: 3 }),
+      fc.nat(4),
+      fc.boolean(),
+      (claims, room, isEmptied) => {
+        const host = new TestHost(
+          { room, isEmptied },
+          claims.map((fields, i) => peer(`m${i}`, fields)),
+        )
+        const lines = host.run(30_000).filter(line => line.includes('start '))
+        starts += lines.length
+        expect(host.service.room).toBeGreaterThanOrEqual(0)
+        if (isEmptied) expect(lines).toEqual([])
+      },
+    ),
+  )
+  expect(starts).toBeGreaterThan(0)
+})

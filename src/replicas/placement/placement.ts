@@ -1,0 +1,159 @@
+import { sumOf } from '../../base/tools/index.ts'
+import { Liveness } from './liveness.ts'
+import { Pass } from './pass.ts'
+import { Returns } from './returns.ts'
+import type { SavedPlacement, SavedService } from './saved.ts'
+import { ServicePlacement, type Situation } from './service-placement.ts'
+import type { Effect, OwnService, World } from './world.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+
+/** After a boot or a sleep, the host listens for this long before it decides. */
+const SETTLE_MS = 3_000
+const SETTLE_WITHOUT_CONTACT_MS = 12_000
+/** A new agent learns nothing about failed members. For this long it believes the saved number of hosts. */
+const SAVED_HOSTS_MS = 600_000
+
+export interface Decision {
+  readonly effects: Effect[]
+  /** The shares to announce, by the name of the service. Announce them before any ask is sent. */
+  readonly shares: Map<string, Share>
+  /** When `decide` is due without any news. */
+  readonly nextAtMs: number | undefined
+}
+
+/** Decides which replicas this host starts and stops. All times are those of a monotonic clock. */
+export class Placement {
+  readonly #bootedAtMs: number
+  readonly #saved: ReadonlyMap<string, SavedService>
+  readonly #services = new Map<string, ServicePlacement>()
+  readonly #liveness = new Liveness()
+  readonly #returns = new Returns()
+  #knownHosts = new Map<string, number>()
+  /** Undefined from the boot to the first contact. */
+  #settledAtMs: number | undefined
+  #wokeAtMs = -Infinity
+  #lastAskId = 0
+
+  constructor(saved: SavedPlacement | undefined, nowMs: number) {
+    this.#bootedAtMs = nowMs
+    this.#saved = new Map(saved?.services.map(service => [service.name, service]))
+    for (const [name, service] of this.#saved) this.#services.set(name, new ServicePlacement(service))
+    const returnsMsAgo = saved === undefined ? [] : [...saved.returnsMsAgo, 0] // the first start is no return
+    for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
+  }
+
+  /** Call this on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
+  decide(world: World, nowMs: number): Decision {
+    const pass = new Pass(nowMs, () => ++this.#lastAskId)
+    const isSettling = this.#isSettling(world, pass)
+    const isUnstable = this.#returns.areTooMany(pass)
+    const situation = { world, pass, liveness: this.#liveness, isSettling, isUnstable }
+    this.#liveness.update(world, pass)
+    this.#knownHosts = new Map(
+      world.services.map(({ name }) => [name, this.#countHosts(name, situation)]),
+    )
+    for (const name of this.#services.keys())
+      if (!this.#knownHosts.has(name)) this.#services.delete(name)
+    for (const own of world.services) this.#serviceOf(own).updateNumber(own, situation)
+    const shares = new Map(
+      world.services.map(own => [
+        own.name,
+        this.#serviceOf(own).decide(own, situation, this.#startsMax(own, situation)),
+      ]),
+    )
+    this.#liveness.ask(pass)
+    return { effects: pass.effects, shares, nextAtMs: pass.nextAtMs }
+  }
+
+  /** Takes a host's answer to the ask with this id. */
+  answered(id: number, host: string, share: Share, nowMs: number): void {
+    this.#liveness.heard(host, nowMs)
+    for (const service of this.#services.values()) service.answered(id, host, share)
+  }
+
+  /**
+   * Lets the next decision start a replica if this host has too few, without a wait and against all vetoes.
+   * A deploy does this, because it replaces the other host's replica anyway.
+   */
+  allowMove(service: string): void {
+    this.#services.get(service)?.allowMove()
+  }
+
+  /** Tells that this agent was suspended, or was held for failed. All that it knows may be old. */
+  wasAway(nowMs: number): void {
+    this.#returns.add(nowMs)
+    this.#wokeAtMs = nowMs
+    this.#liveness.reset()
+    for (const service of this.#services.values()) service.wasAway()
+  }
+
+  saved(nowMs: number): SavedPlacement {
+    const services = [...this.#services].map(([name, { number }]) => ({
+      name,
+      number,
+      hosts: this.#knownHosts.get(name) ?? this.#saved.get(name)?.hosts ?? 0,
+    }))
+    return { returnsMsAgo: this.#returns.msAgo(nowMs), services }
+  }
+
+  #serviceOf({ name }: OwnService): ServicePlacement {
+    const service = this.#services.get(name) ?? new ServicePlacement(undefined)
+    this.#services.set(name, service)
+    return service
+  }
+
+  #isSettling({ expectsPeers, peers }: World, pass: Pass): boolean {
+    if (!expectsPeers) {
+      this.#settledAtMs = pass.nowMs
+      return false
+    }
+    const aloneAtMs = this.#bootedAtMs + SETTLE_WITHOUT_CONTACT_MS
+    if (pass.nowMs < aloneAtMs && peers.some(peer => peer.status === 'alive'))
+      this.#settledAtMs ??= pass.nowMs + SETTLE_MS
+    return !pass.hasReached(Math.max(this.#settledAtMs ?? aloneAtMs, this.#wokeAtMs + SETTLE_MS))
+  }
+
+  /** Counts the hosts of a service, with this host and failed ones. */
+  #countHosts(service: string, { world, pass }: Situation): number {
+    const members = world.peers.filter(peer => peer.shares.has(service))
+    const left = members.filter(peer => peer.status === 'left').length
+    const saved = this.#saved.get(service)?.hosts ?? 0
+    const isBelieved = saved > 1 + members.length && !pass.hasReached(this.#bootedAtMs + SAVED_HOSTS_MS)
+    return (isBelieved ? saved : 1 + members.length) - left
+  }
+
+  /**
+   * Returns how many replicas a host may start if it has lost most other hosts. Probably this host is the one
+   * that is cut off, so it carries at most twice its usual load. Services without any replica go first.
+   */
+  #startsMax(own: OwnService, { world, pass }: Situation): number {
+    const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1
+    const living = world.peers.filter(peer => peer.status === 'alive')
+    const livingHosts = 1 + living.filter(peer => peer.shares.has(own.name)).length
+    if (2 * livingHosts >= knownHostsOf(own) || areVisitorsHere(own, world)) return Infinity
+
+    const usual = sumOf(
+      world.services,
+      service => this.#serviceOf(service).number / knownHostsOf(service),
+    )
+    const countOf = ({ name, replicas }: OwnService) =>
+      replicas.filter(replica => replica.state !== 'stopping').length +
+      pass.effects.filter(effect => effect.kind === 'start' && effect.service === name).length
+    const free = 2 * Math.ceil(usual) - sumOf(world.services, countOf)
+    const without = world.services.filter(
+      service =>
+        service.room > 0 &&
+        this.#serviceOf(service).number > 0 &&
+        countOf(service) + sumOf(living, peer => peer.shares.get(service.name)?.serving ?? 0) === 0,
+    )
+    return without.includes(own) ? Math.min(free, 1) : free - without.length
+  }
+}
+
+/** True if a balancer needs this host's replicas: it reaches this host, and not the missing ones. */
+function areVisitorsHere({ pool }: OwnService, { peers, balancer }: World): boolean {
+  if (pool === undefined) return false
+  return peers.some(peer =>
+    peer.status === 'alive' ? peer.balancer !== undefined : balancer?.isDown(peer.name) === true,
+  )
+}

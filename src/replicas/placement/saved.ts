@@ -1,0 +1,51 @@
+import { REPLICAS_MAX } from '../../base/tools/index.ts'
+
+/** The few things that placement keeps on disk. It learns all else again. */
+export interface SavedPlacement {
+  /** When this agent has booted or woken up lately. */
+  readonly returnsMsAgo: readonly number[]
+  readonly services: readonly SavedService[]
+}
+
+export interface SavedService {
+  readonly name: string
+  /** The last number in force. */
+  readonly number: number
+  /** How many hosts have the service, with this host and failed ones. */
+  readonly hosts: number
+}
+
+const ENTRIES_MAX = 1_000
+const HOSTS_MAX = 100_000
+
+/**
+ * Checks what was read from disk.
+ * @param elapsedMs the time since it was written
+ * @returns undefined if `json` is not a `SavedPlacement`
+ */
+export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlacement | undefined {
+  const { returnsMsAgo, services } = (json ?? {}) as Record<string, unknown>
+  if (!isListOf(returnsMsAgo, isDuration) || !isListOf(services, isSavedService)) return undefined
+  const ageMs = isDuration(elapsedMs) ? elapsedMs : 0 // the time of day can go backwards
+  return {
+    returnsMsAgo: returnsMsAgo.map(msAgo => msAgo + ageMs),
+    services: services.map(({ name, number, hosts }) => ({ name, number, hosts })),
+  }
+}
+
+function isSavedService(json: unknown): json is SavedService {
+  const { name, number, hosts } = (json ?? {}) as Record<string, unknown>
+  return typeof name === 'string' && isCount(number, REPLICAS_MAX) && isCount(hosts, HOSTS_MAX)
+}
+
+function isListOf<T>(json: unknown, isEntry: (entry: unknown) => entry is T): json is T[] {
+  return Array.isArray(json) && json.length <= ENTRIES_MAX && json.every(isEntry)
+}
+
+function isDuration(json: unknown): json is number {
+  return typeof json === 'number' && Number.isFinite(json) && json >= 0
+}
+
+function isCount(json: unknown, max: number): boolean {
+  return isDuration(json) && Number.isInteger(json) && json <= max
+}

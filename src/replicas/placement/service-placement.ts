@@ -1,0 +1,275 @@
+import { HOST_REPLICAS_MAX, sumOf } from '../../base/tools/index.ts'
+import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
+import type { Liveness } from './liveness.ts'
+import { numberInForce } from './number.ts'
+import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
+import type { Pass } from './pass.ts'
+import type { SavedService } from './saved.ts'
+import { Shortage } from './shortage.ts'
+import { Surplus } from './surplus.ts'
+import type { View } from './view.ts'
+import { type Cause, isSameShare, type OwnService, type World } from './world.ts'
+import { emptyShare, type Obstacle, type Share } from '../../cluster/tags/share.ts'
+
+/** A replica moves only after this time without news about its service. */
+const CALM_MS = 5_000
+/** If one host has all replicas, the wait is only as long as a burst of news. */
+const URGENT_CALM_MS = 300
+/** Free memory changes all the time. Room for just one replica must last this long before the host announces it again. */
+const MEMORY_CALM_MS = 30_000
+/** A host stops counting its own slow starts. If that host hangs, the other hosts stop this much later. */
+const START_GRACE_MS = 10_000
+
+/** The things that hold for all services of this host in one pass. */
+export interface Situation {
+  readonly world: World
+  readonly pass: Pass
+  readonly liveness: Liveness
+  readonly isSettling: boolean
+  readonly isUnstable: boolean
+}
+
+/** Decides about this host's replicas of one service. */
+export class ServicePlacement {
+  readonly #replicas = new OwnReplicas()
+  readonly #shortage = new Shortage()
+  readonly #surplus = new Surplus()
+  /** True if no other host had the service when this agent last ran. */
+  readonly #wasAlone: boolean
+  #number: number | undefined
+  /** The last share of each living host, and since when it has been so. */
+  #seen = new Map<string, { share: Share; sinceMs: number }>()
+  #newsAtMs = 0
+  #isMoving = false
+  #isMoveAllowed = false
+  #memoryShortage: { atMs: number; replicas: number } | undefined
+
+  constructor(saved: SavedService | undefined) {
+    this.#number = saved?.number
+    this.#wasAlone = saved?.hosts === 1
+  }
+
+  get number(): number {
+    return this.#number ?? 0
+  }
+
+  /** See `Placement.allowMove`. */
+  allowMove(): void {
+    this.#isMoveAllowed = true
+  }
+
+  /** Finds the number in force. */
+  updateNumber(own: OwnService, { world, isSettling }: Situation): void {
+    const living = world.peers.filter(peer => peer.status === 'alive')
+    const last = this.#number ?? own.replicas.filter(replica => replica.state !== 'stopping').length
+    this.#number = numberInForce({
+      override: own.override,
+      shares: [
+        { min: own.min, max: own.max, pool: own.pool, number: last, isSettling },
+        ...living.map(peer => peer.shares.get(own.name)).filter(share => share !== undefined),
+      ],
+      balancers: [world, ...living].map(node => node.balancer).filter(view => view !== undefined),
+    })
+  }
+
+  /**
+   * Adds the starts, stops and asks that are due to the pass, and returns the share to announce.
+   * @param startsMax the limit for a host that has lost most other hosts
+   */
+  decide(own: OwnService, situation: Situation, startsMax: number): Share {
+    const replicas = this.#replicas.sort(own, situation.pass)
+    const share = this.#shareOf(own, replicas, situation, startsMax)
+    const view = this.#viewOf(own, share, situation)
+    const { pass } = view
+    const isMoveAllowed = this.#isMoveAllowed
+    this.#isMoveAllowed = false
+    // The share is announced as it will be after the effects. Else a drained replica would lose its mark too early.
+    const next = { ...share }
+    const start = (count: number, cause: Cause) => {
+      for (let i = 0; i < Math.min(count, own.room, startsMax); i++) {
+        pass.effects.push({ kind: 'start', service: own.name, cause })
+        next.starting = Math.min(next.starting + 1, HOST_REPLICAS_MAX)
+      }
+    }
+    const stop = (use: 'serving' | 'starting' | 'failed', count: number, cause: Cause) => {
+      for (const replica of replicas[use].slice(0, Math.max(0, count))) {
+        pass.effects.push({ kind: 'stop', service: own.name, replica, cause })
+        next[use]--
+      }
+    }
+
+    // The only host of a service has nobody to wait for after a reboot.
+    const isAlone = this.#wasAlone && view.hosts.length === 1 && share.serving === 0
+    if (!situation.isSettling || isAlone)
+      start(this.#shortage.startsDue(view), this.#shortage.cause(view))
+    if (situation.isSettling) return next
+
+    this.#isMoving &&= share.starting > 0 && leaveRankOf(share) === 0
+    // If two replicas start for one place, the slower one stops.
+    const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
+    stop('starting', share.starting - startsNeeded, { code: 'not-needed' })
+    stop('failed', failedToStop(view), { code: 'starts-fail' })
+    stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
+
+    const receiver = receiverOfMove(own.name, view.hosts, view.number)
+    if (receiver === view.self.name && (isMoveAllowed || this.#mayMove(view, situation.world))) {
+      this.#isMoving = true
+      start(1, { code: 'rebalance' })
+    }
+    // A host that has lost its disk does not know that it comes and goes.
+    const vetoesMove =
+      share.vetoesMove ||
+      (receiver !== undefined &&
+        hostWithAll(view.hosts) === undefined &&
+        view.liveness.comesAndGoes(receiver, pass))
+    return { ...next, marked: this.#surplus.marked, vetoesMove }
+  }
+
+  answered(id: number, host: string, share: Share): void {
+    if (this.#seen.has(host)) this.#surplus.answered(id, host, share)
+  }
+
+  wasAway(): void {
+    this.#shortage.reset()
+    this.#surplus.reset()
+    this.#seen.clear()
+  }
+
+  #shareOf(own: OwnService, replicas: SortedReplicas, situation: Situation, startsMax: number): Share {
+    const { min, max, pool, isEmptied, isOutdated, took = 0 } = own
+    const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
+    const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
+    return emptyShare({
+      min,
+      max,
+      pool,
+      number: this.number,
+      serving: countOf(replicas.serving),
+      starting: countOf(replicas.starting),
+      failed: countOf(replicas.failed),
+      room: obstacle === undefined && own.room > 0 ? 1 : 0,
+      obstacle,
+      isEmptied,
+      isOutdated,
+      took,
+      vetoesMove: own.isDeploying === true,
+      isSettling: situation.isSettling,
+      isUnstable: situation.isUnstable || replicas.isOnProbation,
+    })
+  }
+
+  #obstacleOf(
+    own: OwnService,
+    replicas: SortedReplicas,
+    pass: Pass,
+    startsMax: number,
+  ): Obstacle | undefined {
+    const isShortOfMemory = this.#isShortOfMemory(own, pass)
+    if (replicas.failed.length > 0) return 'starts-fail'
+    if (isShortOfMemory) return 'no-memory'
+    if (own.room <= 0) return own.obstacle
+    if (startsMax <= 0) return 'hosts-missing'
+    return replicas.isBarred ? 'starts-fail' : undefined
+  }
+
+  #isShortOfMemory({ room, obstacle, replicas }: OwnService, pass: Pass): boolean {
+    if (room <= 0 && obstacle === 'no-memory') {
+      this.#memoryShortage = { atMs: Infinity, replicas: replicas.length }
+      return true
+    }
+    const shortage = this.#memoryShortage
+    if (shortage === undefined) return false
+    shortage.atMs = Math.min(shortage.atMs, pass.nowMs)
+    if (
+      room !== 1 ||
+      replicas.length !== shortage.replicas ||
+      pass.hasReached(shortage.atMs + MEMORY_CALM_MS)
+    )
+      this.#memoryShortage = undefined
+    return this.#memoryShortage !== undefined
+  }
+
+  #viewOf(own: OwnService, ownShare: Share, { world, pass, liveness }: Situation): View {
+    const otherServices = world.services.filter(service => service !== own)
+    const otherLoad = sumOf(
+      otherServices,
+      ({ replicas }) => replicas.filter(({ state }) => state === 'serving').length,
+    )
+    const self = { name: world.self, share: ownShare, otherLoad }
+    const announced: Host[] = [self]
+    for (const peer of world.peers) {
+      const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
+      // A second copy of a worker can do harm, so workers wait for gossip.
+      const isLost = own.pool !== undefined && liveness.isLost(peer.name)
+      if (host !== undefined && !isLost) announced.push(host)
+    }
+    this.#takeNews(announced, pass.nowMs)
+    const hosts = announced.map(host => {
+      if (host === self || host.share.starting === 0) return host
+      const sinceMs = this.#seen.get(host.name)?.sinceMs ?? pass.nowMs
+      const isStuck = pass.hasReached(sinceMs + own.startMsMax + START_GRACE_MS)
+      return isStuck ? { ...host, share: { ...host.share, starting: 0, room: 0 } } : host
+    })
+    return { service: own.name, number: this.number, self, hosts, liveness, pass }
+  }
+
+  #takeNews(hosts: readonly Host[], nowMs: number): void {
+    for (const { name, share } of hosts) {
+      const last = this.#seen.get(name)
+      if (last !== undefined && isSameShare(share, last.share)) {
+        last.share = share
+        continue
+      }
+      this.#seen.set(name, { share, sinceMs: nowMs })
+      this.#newsAtMs = nowMs
+    }
+    if (this.#seen.size === hosts.length) return
+    for (const [name, { share }] of this.#seen) {
+      if (hosts.some(host => host.name === name)) continue
+      this.#seen.delete(name)
+      this.#newsAtMs = nowMs
+      if (share.serving > 0) this.#shortage.lose(name)
+    }
+  }
+
+  /**
+   * A worker never moves by itself, because its stop could end a job. A host takes one replica at a time, also of
+   * different services, unless another host has all.
+   */
+  #mayMove({ hosts, self, pass }: View, world: World): boolean {
+    const isVetoed = hosts.some(
+      host => host.share.vetoesMove && (host === self || !host.share.isUnstable),
+    )
+    if (isVetoed || self.share.pool === undefined) return false
+    if (hostWithAll(hosts) !== undefined) return pass.hasReached(this.#newsAtMs + URGENT_CALM_MS)
+    const isStarting =
+      pass.effects.some(effect => effect.kind === 'start') ||
+      world.services.some(service => service.replicas.some(replica => replica.state === 'starting'))
+    return !isStarting && pass.hasReached(this.#newsAtMs + CALM_MS)
+  }
+}
+
+/** Returns the places that this host's starting and failed replicas could still fill. */
+function openPlaces({ hosts, self, number }: View): number {
+  const rank = leaveRankOf(self.share)
+  const better = hosts.filter(host => leaveRankOf(host.share) < rank)
+  const noWorse = hosts.filter(host => leaveRankOf(host.share) <= rank)
+  return number - total(noWorse, 'serving') - total(better, 'starting')
+}
+
+/**
+ * A failed replica stays until its replacement serves, because the supervisor keeps trying, and it may serve between
+ * its crashes. If the replacement has failed, too, both give way to the next start. So failed replicas do not pile up.
+ */
+function failedToStop(view: View): number {
+  const { hosts, self } = view
+  if (self.share.failed === 0) return 0
+  const open = openPlaces(view)
+  const equal = hosts.filter(host => leaveRankOf(host.share) === leaveRankOf(self.share))
+  return Math.min(total(equal, 'failed') - open, self.share.failed - (open - total(equal, 'starting')))
+}
+
+function drainCauseOf({ self: { name, share }, number }: View): Cause {
+  if (leaveRankOf(share) === 0) return { code: 'too-many', number }
+  return { code: share.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
+}

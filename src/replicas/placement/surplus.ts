@@ -1,0 +1,97 @@
+/**
+ * Decides when a serving replica may be drained. Gossip can be late, so two hosts could each count on the
+ * other's replica. Therefore a host first marks its replicas, and then asks the others what they run now. It
+ * counts on no marked replica. Of two hosts that do this at once, at least one sees the other's mark.
+ */
+import { sumOf } from '../../base/tools/index.ts'
+import { dealDrains, type Host, leaveRankOf, total } from './line.ts'
+import type { View } from './view.ts'
+import type { Share } from '../../cluster/tags/share.ts'
+
+/** A surplus must last this long. Meanwhile the balancers put the new replicas into traffic. */
+const MARK_DELAY_MS = 1_000
+const ASK_AGAIN_MS = 500
+/** After this many asks, which take 10 s, the announcement of a silent host counts as its answer. */
+const ASKS_MAX = 20
+/** A drain that is still blocked then is tried less often. */
+const ASK_AGAIN_LATE_MS = 2_000
+
+interface Round {
+  /** The ids of the last asks. All were sent after the mark. */
+  ids: number[]
+  asks: number
+  nextAskAtMs: number
+  readonly answers: Map<string, Share>
+}
+
+/** Follows one service while it has too many replicas. */
+export class Surplus {
+  /** The replicas that this host should drain, and since when it has been so many. */
+  #due = { count: 0, sinceMs: 0 }
+  #round: Round | undefined
+
+  get marked(): number {
+    return this.#round === undefined ? 0 : this.#due.count
+  }
+
+  /** Returns how many replicas this host must drain now. */
+  drainsDue(view: View): number {
+    const { service, hosts, number, self, pass } = view
+    const count = dealDrains(service, hosts, total(hosts, 'serving') - number).get(self.name) ?? 0
+    // Answers are valid only for the marks that were there before the ask.
+    if (count === 0 || count > this.#due.count) this.#round = undefined
+    this.#due = { count, sinceMs: count > this.#due.count ? pass.nowMs : this.#due.sinceMs }
+    if (count === 0 || !pass.hasReached(this.#due.sinceMs + MARK_DELAY_MS)) return 0
+
+    this.#round ??= { ids: [], asks: 0, nextAskAtMs: pass.nowMs, answers: new Map() }
+    const drains = Math.max(0, Math.min(count, confirmedSurplus(view, this.#round)))
+    if (drains < count) askAgain(view, this.#round)
+    this.#due.count -= drains
+    return drains
+  }
+
+  answered(id: number, host: string, share: Share): void {
+    if (this.#round?.ids.includes(id)) this.#round.answers.set(host, share)
+  }
+
+  reset(): void {
+    this.#due = { count: 0, sinceMs: 0 }
+    this.#round = undefined
+  }
+}
+
+/** Returns the replicas that are certain, less the highest number that any host believes in. */
+function confirmedSurplus({ hosts, self, number, liveness, pass }: View, round: Round): number {
+  const others = hosts.filter(host => host !== self)
+  const isPatienceOver = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
+  const certain = sumOf(others, ({ name, share }) => {
+    const answer = round.answers.get(name) ?? (isPatienceOver ? share : undefined)
+    if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.share)) return 0
+    // A host that is back from a split answers before its servers get traffic again.
+    return liveness.isDown(name)
+      ? 0
+      : Math.max(0, Math.min(answer.serving - answer.marked, share.serving))
+  })
+  const agreed = others
+    .filter(({ name }) => !liveness.isSilent(name))
+    .reduce(
+      (most, { name, share }) => Math.max(most, (round.answers.get(name) ?? share).number),
+      number,
+    )
+  return self.share.serving + certain - agreed
+}
+
+/** Asks only the hosts that hold up the drain. If all were asked for each lost packet, 50 would never all answer. */
+function askAgain({ service, hosts, self, number, pass }: View, round: Round): void {
+  if (!pass.hasReached(round.nextAskAtMs)) return
+  const holdsUp = ({ name, share }: Host) => {
+    const answer = round.answers.get(name)
+    if ((answer ?? share).number > number) return true
+    if (answer === undefined) return share.serving > 0
+    return answer.serving - answer.marked < share.serving || leaveRankOf(answer) !== leaveRankOf(share)
+  }
+  const names = hosts.filter(host => host !== self && holdsUp(host)).map(host => host.name)
+  if (names.length > 0) round.ids = [...round.ids.slice(-ASKS_MAX), pass.ask(service, names)]
+  round.nextAskAtMs = pass.nowMs + (++round.asks > ASKS_MAX ? ASK_AGAIN_LATE_MS : ASK_AGAIN_MS)
+  pass.wakeAt(round.nextAskAtMs)
+}

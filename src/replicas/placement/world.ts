@@ -1,0 +1,71 @@
+/** The things that placement decides by, and what it asks for. */
+import { type BalancerView, emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+
+/** A replica on this host. */
+export interface Replica {
+  /** `web`, `web-2` … */
+  readonly name: string
+  /**
+   * `restarting`: the replica has crashed or could not start, and the supervisor tries again.
+   * `failed`: that has happened again and again. `stopping`: it is being drained or stopped.
+   */
+  readonly state: 'starting' | 'serving' | 'restarting' | 'failed' | 'stopping'
+}
+
+/** A service with `scale` on this host. */
+export interface OwnService
+  extends Pick<Share, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated'> {
+  readonly name: string
+  /** The number of the last complete deploy. 0: none. */
+  readonly deploy: number
+  /** How many more replicas the host can start now. */
+  readonly room: number
+  /** See `Share`. Default 0. */
+  readonly took?: number
+  /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */
+  readonly isDeploying?: boolean
+  /** The number from `muster scale`. It beats the limits and the traffic. */
+  readonly override: number | undefined
+  /** A start that takes longer is no longer counted on. */
+  readonly startMsMax: number
+  readonly replicas: readonly Replica[]
+}
+
+/** All that this host knows at one moment. */
+export interface World {
+  readonly self: string
+  readonly services: readonly OwnService[]
+  /** Undefined if this host is no balancer. */
+  readonly balancer: BalancerView | undefined
+  readonly peers: readonly Peer[]
+  /** False if this host has no join list and has never known a member. Then it waits for nobody. */
+  readonly expectsPeers: boolean
+}
+
+/** Why a replica starts or stops. */
+export type Cause =
+  | { readonly code: 'too-few' | 'too-many'; readonly number: number }
+  | { readonly code: 'host-lost' | 'host-emptied' | 'host-outdated'; readonly host: string }
+  | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
+
+export type Effect =
+  /** The next `World` must have one more replica, in the state `starting`. */
+  | { readonly kind: 'start'; readonly service: string; readonly cause: Cause }
+  /** Drains the replica if it serves. In the next `World` it must be `stopping`, or gone. */
+  | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
+  /**
+   * Asks nodes directly for their share as it is now. Each answer goes to `Placement.answered`.
+   * A node without the service answers with `emptyShare()`, which shows that it lives.
+   */
+  | {
+      readonly kind: 'ask'
+      readonly id: number
+      readonly service: string
+      readonly hosts: readonly string[]
+    }
+
+const SHARE_KEYS = Object.keys(emptyShare()) as (keyof Share)[]
+
+export function isSameShare(a: Share, b: Share | undefined): boolean {
+  return a === b || SHARE_KEYS.every(key => a[key] === b?.[key])
+}

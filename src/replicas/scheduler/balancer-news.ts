@@ -1,0 +1,108 @@
+import type { Handlers, OutlierOpinion } from '../../cluster/api/index.ts'
+import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
+import { downTags, sharesIn } from '../../cluster/tags/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import { isListed, memberOf, type Source } from '../../balancer/pool/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { serversInTraffic } from './in-traffic.ts'
+import { outlierEntry } from './outliers.ts'
+
+/** A balancer's pools, as far as the hosts of replicas must know them. */
+type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
+
+interface Server {
+  readonly name: string
+  readonly ip: string
+  readonly port: number
+  readonly state: string
+  readonly source?: Source | undefined
+  readonly reason?: { readonly code: string; readonly also?: { readonly code: string } }
+}
+
+interface NewsDeps {
+  readonly serf: Engine
+  readonly tags: Pick<NodeTags, 'setScaleTags'>
+  readonly pools: () => Pools
+  readonly hasOutliers: () => boolean
+  /** @param endpoint `ip:port` */
+  readonly opinionOf: (pool: string, endpoint: string) => OutlierOpinion
+  /** Calls the listener when pools change. @returns a function that removes the listener */
+  readonly onChange: (listener: () => void) => () => void
+}
+
+/**
+ * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken.
+ */
+export function announceLosses(deps: NewsDeps, scope: Scope): void {
+  const { serf, tags, pools, opinionOf, onChange } = deps
+  const announce = () => {
+    const scaledPools = new Map(
+      serf.members().flatMap(({ name, status, tags }) => {
+        const shares = status === 'alive' ? [...sharesIn(tags).values()] : []
+        return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
+      }),
+    )
+    const all = scaledPools.size > 0 || deps.hasOutliers() ? pools() : [] // a large pool takes time
+    const outliers = all.flatMap(({ name, servers }) =>
+      servers
+        .filter(
+          server => !isListed(server) && opinionOf(name, formatAddress(server)).cause !== undefined,
+        )
+        .map(server => outlierEntry(memberOf(server), server.port)),
+    )
+    tags.setScaleTags('losses', downTags([...lossesIn(all, scaledPools), ...outliers]))
+  }
+  scope.defer(onChange(announce))
+  scope.defer(serf.onChange(announce))
+  announce()
+}
+
+/** Returns the handlers by which a balancer tells hosts which replicas get traffic, and what it thinks of a server. */
+export function answerHosts({
+  pools,
+  opinionOf,
+}: Pick<NewsDeps, 'pools' | 'opinionOf'>): Partial<Handlers> {
+  const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
+  return {
+    'GET /v1/in-traffic': ({ pool }) => serversInTraffic(serversOf(pool)),
+    'GET /v1/outlier': ({ pool, host, port }) => {
+      const server = serversOf(pool).find(
+        server => !isListed(server) && memberOf(server) === host && server.port === port,
+      )
+      return opinionOf(pool, server === undefined ? '' : formatAddress(server))
+    },
+  }
+}
+
+/**
+ * Returns the hosts whose servers are all down, then single replicas that are down, as `host:port`. A single one
+ * counts only while half of its pool works. Otherwise the cause is probably a database, and a new replica would not help.
+ * @param scaledPools the pools with `scale`, by host
+ */
+export function lossesIn(
+  pools: Pools,
+  scaledPools: ReadonlyMap<string, readonly (string | undefined)[]>,
+): string[] {
+  const servers = pools.flatMap(pool => {
+    const ready = pool.servers.filter(({ state }) => state === 'ready')
+    const isMostlyUp = ready.length >= pool.servers.filter(isFailing).length
+    return pool.servers
+      .map(server => ({ ...server, host: memberOf(server), isMostlyUp }))
+      .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
+  })
+  const hosts = [...groupBy(servers, ({ host }) => host)]
+    .filter(([, own]) => own.some(isDown) && own.every(({ state }) => state !== 'ready'))
+    .map(([host]) => host)
+  const single = servers.filter(server => isFailing(server) && server.isMostlyUp)
+  return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
+}
+
+/** A server that fails its checks again and again is ejected for minutes. */
+function isFailing(server: Server): boolean {
+  return isDown(server) || server.reason?.code === 'ejected-flapping'
+}
+
+/** A new server is also `down`, until HAProxy has got it. */
+function isDown({ state, reason }: Server): boolean {
+  return state === 'down' && reason?.also?.code !== 'not-placed' && reason?.also?.code !== 'maintenance'
+}

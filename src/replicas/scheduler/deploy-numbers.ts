@@ -1,0 +1,108 @@
+/**
+ * Each deploy has a number: the Unix time in seconds, or one above the highest known number. The shared state has
+ * the number of the last complete deploy. A host's tag has the number of its own version.
+ */
+import * as z from 'zod'
+import type { Clock } from '../../base/tools/index.ts'
+import { isPlausibleTime, type SharedState, type Table } from '../../cluster/state/index.ts'
+import type { OwnService } from '../placement/index.ts'
+import type { SavedService } from './saved.ts'
+
+type Saved = Pick<SavedService, 'took' | 'complete' | 'isDeploying'>
+
+/** A new host may hear of the ring's last deploy for this long. */
+const NEW_MS = 30_000
+
+/** Returns the number for a new deploy. The time puts it above the numbers of hosts that the ring has forgotten. */
+export function nextDeployNumber(known: readonly number[], wallMs: number): number {
+  const plausible = known.filter(deploy => isPlausibleDeploy(deploy, wallMs))
+  return Math.max(Math.floor(wallMs / 1_000), Math.max(0, ...plausible) + 1)
+}
+
+/** The last complete deploy of each service with `scale`. It is a table of the shared state. */
+export class CompleteDeploys {
+  readonly #table: Table<number>
+  readonly #clock: Clock
+
+  constructor(deps: { readonly state: SharedState; readonly clock: Clock }) {
+    this.#table = deps.state.table('deploy', z.int().min(1))
+    this.#clock = deps.clock
+  }
+
+  /** Returns 0 if no deploy is known. */
+  numberOf(service: string): number {
+    const deploy = this.#table.get(service)?.value ?? 0
+    return isPlausibleDeploy(deploy, this.#clock.wallMs()) ? deploy : 0
+  }
+
+  /** Returns the node that says it has completed the deploy. */
+  writerOf(service: string): string | undefined {
+    return this.#table.get(service)?.writer
+  }
+
+  /** Makes all hosts outdated that have not taken this deploy. @throws the errors of `Table.set` */
+  async set(service: string, deploy: number): Promise<void> {
+    if (deploy > this.numberOf(service)) await this.#table.set(service, deploy)
+  }
+
+  /** @returns a function that removes the listener */
+  onChange(listener: () => void): () => void {
+    return this.#table.onChange(() => listener())
+  }
+}
+
+/** Knows whether this host has missed a deploy of one service. */
+export class OwnVersion {
+  /** A deploy has begun or failed, and none has proved its version since. */
+  isDeploying: boolean
+  #took: number
+  #complete: number
+  #newUntilMs: number
+
+  /** @param saved undefined if the service is new on this host. Then it has the present version */
+  constructor(saved: Saved | undefined, wallMs: number) {
+    this.#complete = saved?.complete ?? 0
+    this.#took = saved?.took ?? this.present(wallMs)
+    this.isDeploying = saved?.isDeploying ?? false
+    this.#newUntilMs = saved === undefined ? wallMs + NEW_MS : 0
+  }
+
+  /** Returns the number of a version that is put in place now, without a deploy. */
+  present(wallMs: number): number {
+    return Math.max(this.#complete, Math.floor(wallMs / 1_000), 1)
+  }
+
+  /** Notes that this host has got the version of a deploy, which may still fail on others. */
+  take(deploy: number, wallMs: number): void {
+    if (isPlausibleDeploy(deploy, wallMs)) this.#took = Math.max(this.#took, deploy)
+  }
+
+  /**
+   * Follows the number of the last complete deploy.
+   * @param knowsRing true if this host has met another host of the service, and has the ring's shared state
+   */
+  follow(complete: number, knowsRing: boolean, wallMs: number): void {
+    if (complete > this.#complete) this.isDeploying = false
+    this.#complete = complete
+    // A new host has missed nothing that was before its first contact, even if its clock is behind.
+    if (wallMs < this.#newUntilMs) this.#took = Math.max(this.#took, complete)
+    if (knowsRing) this.#newUntilMs = 0
+  }
+
+  forPlacement(): Pick<OwnService, 'isOutdated' | 'isDeploying' | 'deploy' | 'took'> {
+    return {
+      isOutdated: this.#took < this.#complete,
+      isDeploying: this.isDeploying,
+      deploy: this.#complete,
+      took: this.#took,
+    }
+  }
+
+  saved(): Saved {
+    return { took: this.#took, complete: this.#complete, isDeploying: this.isDeploying }
+  }
+}
+
+function isPlausibleDeploy(deploy: number, wallMs: number): boolean {
+  return isPlausibleTime(deploy * 1_000, wallMs)
+}

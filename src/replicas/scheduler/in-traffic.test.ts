@@ -1,0 +1,48 @@
+import { expect, test } from 'vitest'
+import type { Engine } from '../../gossip/serf/index.ts'
+import { InTraffic, serversInTraffic } from './in-traffic.ts'
+
+/** The host `a` in a ring with these balancers. Each has its servers' states by name, or is silent. */
+function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) {
+  const time = { nowMs: 0 }
+  const members = Object.keys(balancers).map(name => ({
+    name,
+    status: 'alive',
+    tags: { role: 'balancer' },
+  }))
+  const answers = Object.entries(balancers).flatMap(([balancer, states]) => {
+    if (states === 'silent') return []
+    const servers = Object.entries(states).map(([name, state]) => ({
+      name,
+      port: Number(name.split(':')[1]),
+      state,
+    }))
+    return [[balancer, serversInTraffic(servers)] as const]
+  })
+  const inTraffic = new InTraffic({
+    clock: { nowMs: () => time.nowMs },
+    serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Engine,
+    peers: { askEach: async () => ({ answers: new Map(answers) as never, failures: new Map() }) },
+  })
+  return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }
+}
+
+test('a replica counts only when it gets traffic from every balancer', async () => {
+  const { countOf } = hostWith({
+    'lb-1': { a: 'ready', 'b:20000': 'ready', 'b:20001': 'ready', c: 'ready' },
+    'lb-2': { a: 'ready', 'b:20000': 'ready', 'b:20001': 'entering', c: 'maint' },
+  })
+  expect([await countOf('b'), await countOf('c'), await countOf('d')]).toEqual([1, 0, 0])
+})
+
+test('a balancer that sends nothing to this host does not hold up its drain', async () => {
+  const { countOf } = hostWith({ 'lb-1': { a: 'down', b: 'down' }, 'lb-2': {} })
+  expect(await countOf('b')).toBe(Infinity)
+})
+
+test('a silent balancer holds up a drain for 10 s', async () => {
+  const { time, countOf } = hostWith({ 'lb-1': { a: 'ready', b: 'ready' }, 'lb-2': 'silent' })
+  expect(await countOf('b')).toBe(0)
+  time.nowMs = 10_000
+  expect(await countOf('b')).toBe(1)
+})

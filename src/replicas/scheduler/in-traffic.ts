@@ -1,0 +1,60 @@
+/**
+ * Asks the balancers which replicas get traffic, before this host drains one. A replica can be ready
+ * long before: its host is just back from a freeze or a split, or a balancer is slow.
+ */
+import type { ServersInTraffic } from '../../cluster/api/index.ts'
+import { type Clock, groupBy } from '../../base/tools/index.ts'
+import { balancersIn } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import { memberOf } from '../../balancer/pool/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+
+/** A balancer that does not answer holds up a drain for this long, as a silent host does. */
+const SILENT_MS_MAX = 10_000
+const ANSWER_MS_MAX = 1_000
+
+/** Returns a balancer's answer for the servers of a pool. */
+export function serversInTraffic(
+  servers: readonly { name: string; port: number; state: string }[],
+): ServersInTraffic {
+  const ready = servers.filter(({ state }) => state === 'ready')
+  return { hosts: [...groupBy(ready, memberOf)].map(([name, own]) => ({ name, servers: own.length })) }
+}
+
+interface InTrafficDeps {
+  readonly clock: Pick<Clock, 'nowMs'>
+  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+}
+
+/** Counts the replicas of other hosts that this host may rely on. */
+export class InTraffic {
+  readonly #deps: InTrafficDeps
+  /** The balancers that did not answer the last time, and since when. */
+  #silentSinceMs = new Map<string, number>()
+
+  constructor(deps: InTrafficDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Never rejects. A balancer that sends nothing to this host loses nothing by its drain, and does not count.
+   * @returns the lowest number of a host's servers in traffic on any balancer. Infinity if none counts
+   */
+  async ask(pool: string): Promise<(host: string) => number> {
+    const { clock, serf, peers } = this.#deps
+    const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
+    const { answers } = await peers.askEach(balancersIn(serf), 'GET /v1/in-traffic', { pool }, options)
+    const nowMs = clock.nowMs()
+    const silent = balancersIn(serf).filter(name => !answers.has(name))
+    this.#silentSinceMs = new Map(silent.map(name => [name, this.#silentSinceMs.get(name) ?? nowMs]))
+    if ([...this.#silentSinceMs.values()].some(sinceMs => nowMs - sinceMs < SILENT_MS_MAX))
+      return () => 0
+    const counted = [...answers.values()].filter(answer => serversOf(serf.local().name, answer) > 0)
+    return host => Math.min(...counted.map(answer => serversOf(host, answer)))
+  }
+}
+
+function serversOf(host: string, { hosts }: ServersInTraffic): number {
+  return hosts.find(({ name }) => name === host)?.servers ?? 0
+}

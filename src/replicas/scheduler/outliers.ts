@@ -1,0 +1,94 @@
+/** Balancers find the servers that hang or fail. The hosts of these servers replace them. */
+import type { OutlierOpinion } from '../../cluster/api/index.ts'
+import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
+import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
+import type { PeerRequests } from '../../cluster/peers/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
+
+/** Returns the entry of the tag `muster.down` for a server whose fault is confirmed. */
+export function outlierEntry(host: string, port: number): string {
+  return `${host}:${port} outlier`
+}
+
+interface OutlierDeps {
+  readonly clock: Clock
+  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly peers: Pick<PeerRequests, 'askEach'>
+  readonly supervisor: Pick<Supervisor, 'services' | 'replace' | 'answersReadyProbe'>
+}
+
+const ANSWER_MS_MAX = 1_000
+const ASK_PAUSE_MS = 2_000
+/** Any member can claim to be a balancer, so its number has a limit. */
+const DRAIN_MS_MAX = 3_600_000
+
+/**
+ * Replaces this host's instances whose fault a balancer has confirmed. Its tag only says where to look, because
+ * a tag can be older than the instance. Nothing runs while no tag names an instance.
+ */
+export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
+  const { clock, serf } = deps
+  const abort = new AbortController()
+  let isRunning = false
+  const run = async () => {
+    isRunning = true
+    for (let named = namedInstances(deps); named.length > 0; named = namedInstances(deps)) {
+      await Promise.all(named.map(status => replaceIfConfirmed(status, deps)))
+      await sleep(clock, ASK_PAUSE_MS, abort.signal)
+    }
+  }
+  scope.defer(() => abort.abort())
+  scope.defer(
+    serf.onChange(() => {
+      if (isRunning) return
+      void run()
+        .catch(() => undefined) // the agent is stopping
+        .then(() => (isRunning = false))
+    }),
+  )
+}
+
+/**
+ * Decides from the opinions of all balancers. One that sends the server nothing has no opinion, and blocks nothing.
+ * One that gets answers shows that the server is only busy, or that the other balancer has the fault.
+ */
+export function confirmedIn(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
+  if (opinions.some(({ isAnswering }) => isAnswering)) return undefined
+  const confirmed = opinions.filter(({ cause }) => cause !== undefined)
+  return confirmed.find(({ isEjected }) => isEjected) ?? confirmed[0]
+}
+
+function namedInstances({ serf, supervisor }: OutlierDeps): ServiceStatus[] {
+  const views = serf
+    .members()
+    .flatMap(({ status, tags }) => (status === 'alive' ? (balancerViewIn(tags) ?? []) : []))
+  const self = serf.local().name
+  return supervisor
+    .services()
+    .filter(
+      ({ endpoint }) => endpoint && views.some(view => view.isDown(outlierEntry(self, endpoint.port))),
+    )
+}
+
+async function replaceIfConfirmed(
+  { state, spec, instance, endpoint }: ServiceStatus,
+  deps: OutlierDeps,
+) {
+  const { serf, peers, supervisor } = deps
+  if (state !== 'ready' || instance === undefined || endpoint === undefined) return
+  const { pool, port } = endpoint
+  const request = { pool, host: serf.local().name, port }
+  const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'replace' } as const
+  const { answers } = await peers.askEach(balancersIn(serf), 'GET /v1/outlier', request, options)
+  const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...answers.values()]) ?? {}
+  if (cause === undefined) return
+  // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.
+  if (!isEjected && (await supervisor.answersReadyProbe(instance.id))) return
+  // A server that is not ejected has been silent for `timeouts.server`, so nobody gains by a drain.
+  // Any member can give an opinion, so it cannot shorten the drain of an instance that answers.
+  supervisor.replace(instance.id, {
+    code: cause,
+    drainMs: isEjected ? Math.max(spec.stop.drain, Math.min(timeoutMs, DRAIN_MS_MAX)) : 0,
+  })
+}

@@ -1,0 +1,140 @@
+import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
+import { balancersIn } from '../../cluster/tags/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import { POOL_CALL, type PoolAnswer } from '../../balancer/drain/index.ts'
+import type { Replica } from '../placement/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../host/supervisor/index.ts'
+
+/** After this many short runs in a row, another host should try. */
+const FAILURES_MAX = 3
+/** A ready replica has failed if no balancer has taken it after this time, or if all have had it down for so long. */
+const UNREACHABLE_MS = 10_000
+/** After this time, it is enough that one balancer uses a new replica. */
+const ALL_BALANCERS_MS = 3_000
+const ASK_PAUSE_MS_MIN = 50
+const ASK_PAUSE_MS_MAX = 2_000
+
+interface StatesDeps {
+  readonly clock: Clock
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly onChange: () => void
+}
+
+/** The facts about a ready instance that the supervisor does not know. */
+interface ReadyInstance {
+  readonly sinceMs: number
+  isInTraffic: boolean
+  downSinceMs?: number | undefined
+}
+
+/**
+ * Tells placement the states of one service's replicas. A replica serves only when balancers use it. Otherwise a
+ * host behind a firewall would take the place of replicas that work.
+ */
+export class ReplicaStates {
+  readonly #deps: StatesDeps
+  /** By `Instance.id`. */
+  readonly #ready = new Map<string, ReadyInstance>()
+  /** The names of the replicas that have served. */
+  readonly #served = new Set<string>()
+  /** Why a replica has failed although it is ready. */
+  isUnreachable = false
+
+  constructor(deps: StatesDeps) {
+    this.#deps = deps
+  }
+
+  /** @param isDown true if all balancers have this instance down, while other servers of its pool work */
+  of(instances: readonly ServiceStatus[], isDown: (instance: ServiceStatus) => boolean): Replica[] {
+    const byName = groupBy(instances, ({ name }) => name)
+    const readyIds = instances.flatMap(({ state, instance }) =>
+      state === 'ready' ? (instance?.id ?? []) : [],
+    )
+    for (const id of this.#ready.keys()) if (!readyIds.includes(id)) this.#ready.delete(id)
+    for (const name of this.#served) if (!byName.has(name)) this.#served.delete(name)
+    this.isUnreachable = false
+    return [...byName].map(([name, ofName]) => {
+      const states = ofName.map(status => this.#stateOf(status, isDown))
+      const state = BEST_FIRST.find(candidate => states.includes(candidate)) ?? 'stopping'
+      if (state === 'serving') this.#served.add(name)
+      return { name, state }
+    })
+  }
+
+  stop(): void {
+    this.#ready.clear()
+  }
+
+  #stateOf(status: ServiceStatus, isDown: (instance: ServiceStatus) => boolean): Replica['state'] {
+    const { name, state, instance, failure, failures = 0, isSurplus, since, spec } = status
+    const { clock } = this.#deps
+    if (isSurplus === true) return 'stopping'
+    const keepsFailing = failure !== undefined && failures >= FAILURES_MAX
+    const hasServed = this.#served.has(name)
+    if (state !== 'ready' || instance === undefined) {
+      if (keepsFailing || state === 'quarantined' || failure?.reason.code === 'ready-timeout')
+        return 'failed'
+      return hasServed || failure !== undefined ? 'restarting' : 'starting'
+    }
+    const ready = this.#ready.get(instance.id) ?? this.#follow(instance.id, status)
+    ready.downSinceMs = isDown(status) ? (ready.downSinceMs ?? clock.nowMs()) : undefined
+    const unusedSinceMs = ready.isInTraffic ? ready.downSinceMs : ready.sinceMs
+    if (unusedSinceMs !== undefined && clock.nowMs() - unusedSinceMs >= UNREACHABLE_MS) {
+      this.isUnreachable = true
+      return 'failed'
+    }
+    // A replica that crashes soon after each start is ready most of the time.
+    const hasCrashed = hasServed && failure?.reason.code !== 'not-started'
+    if (keepsFailing && hasCrashed && clock.wallMs() - since < spec.restart.stable) return 'failed'
+    if (ready.isInTraffic) return 'serving'
+    return hasServed ? 'restarting' : 'starting'
+  }
+
+  #follow(id: string, status: ServiceStatus): ReadyInstance {
+    const { clock, serf } = this.#deps
+    const needsNoAnswer =
+      status.adopted || status.endpoint === undefined || balancersIn(serf).length === 0
+    const ready = { sinceMs: clock.nowMs(), isInTraffic: needsNoAnswer }
+    this.#ready.set(id, ready)
+    if (!needsNoAnswer) void this.#askUntilInTraffic(id, status, ready)
+    return ready
+  }
+
+  async #askUntilInTraffic(id: string, { endpoint, instance }: ServiceStatus, ready: ReadyInstance) {
+    const { clock, serf, peers, onChange } = this.#deps
+    if (endpoint === undefined) return
+    const request = {
+      phase: 'in',
+      pool: endpoint.pool,
+      port: endpoint.port,
+      ip: instance?.ip ?? serf.local().ip,
+    } as const
+    for (
+      let pauseMs = ASK_PAUSE_MS_MIN;
+      !ready.isInTraffic;
+      pauseMs = Math.min(ASK_PAUSE_MS_MAX, pauseMs * 1.5)
+    ) {
+      await sleep(clock, pauseMs)
+      if (this.#ready.get(id) !== ready) return
+      const answers = await peers
+        .askBalancers(POOL_CALL, request)
+        .catch(() => new Map<string, PoolAnswer>())
+      const withPool = balancersIn(serf).filter(name => answers.get(name)?.hasPool !== false)
+      const using = withPool.filter(name => {
+        const { isInTraffic, isDrained, isEjected } = answers.get(name) ?? {}
+        return isInTraffic || isDrained || isEjected
+      })
+      // Balancers that do not answer say nothing against the replica.
+      const refusing = withPool.filter(name => answers.has(name) && !using.includes(name))
+      const isLate = clock.nowMs() - ready.sinceMs >= ALL_BALANCERS_MS
+      ready.isInTraffic =
+        using.length === withPool.length || (isLate && (using.length > 0 || refusing.length === 0))
+    }
+    onChange()
+  }
+}
+
+/** A replica has two instances while it is replaced. The better state counts. */
+const BEST_FIRST: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']

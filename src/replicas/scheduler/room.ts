@@ -1,0 +1,126 @@
+import {
+  backoffMs,
+  type Clock,
+  HOST_REPLICAS_MAX,
+  type Log,
+  messageOf,
+  type Timer,
+} from '../../base/tools/index.ts'
+import type { Obstacle } from '../../cluster/tags/share.ts'
+import { hasFixedPort, type ServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
+
+/** Measures the memory of this host. */
+export interface HostMemory {
+  /** Cheap enough for each decision. */
+  now(): { readonly usedBytes: number; readonly totalBytes: number }
+  /** Returns the memory of each running instance, by its name. */
+  byInstance(): Promise<readonly { readonly name: string; readonly memoryBytes?: number | undefined }[]>
+}
+
+/** Why this host starts no replica of a service. `detail` is the engine's or the replica's own text. */
+export interface Problem {
+  readonly service: string
+  readonly obstacle: Obstacle
+  readonly detail: string | undefined
+}
+
+const MIB = 2 ** 20
+/** The memory of a replica that nobody has measured yet. The first one is measured 2 s after its start. */
+const UNKNOWN_BYTES = 256 * MIB
+/** If no replica runs anywhere, one is tried with this much, because an old measurement can be wrong. */
+const FIRST_BYTES = 64 * MIB
+/** This much stays free for the system and for replicas that grow. */
+const RESERVE_SHARE = 0.05
+const RESERVE_BYTES_MAX = 512 * MIB
+
+export interface RoomFacts {
+  /** The replicas that this host has, also those that are stopping. */
+  readonly replicas: number
+  /** The most replicas that the tags can list. */
+  readonly listedMax: number
+  /** Undefined while the engine is asked, or pulls. */
+  readonly hasImage: boolean | undefined
+  /** Free memory, without the memory that starting replicas will take. */
+  readonly freeBytes: number
+  readonly totalBytes: number
+  readonly replicaBytes: number
+  /** True if no host has a replica. */
+  readonly isFirst: boolean
+}
+
+/** Returns how many more replicas this host can start, and why none. */
+export function roomFor(
+  template: ServiceSpec,
+  facts: RoomFacts,
+): { room: number; obstacle: Obstacle | undefined } {
+  const { replicas, listedMax, hasImage, freeBytes, totalBytes, replicaBytes } = facts
+  const max = hasFixedPort(template) ? 1 : (template.scale?.max_per_host ?? HOST_REPLICAS_MAX)
+  const places = Math.min(max, template.pool === undefined ? max : listedMax) - replicas
+  const reserveBytes = Math.min(RESERVE_BYTES_MAX, totalBytes * RESERVE_SHARE)
+  const mayTry =
+    facts.isFirst && template.mem_limit === undefined && freeBytes - reserveBytes >= FIRST_BYTES
+  const fitting = Math.max(Number(mayTry), Math.floor((freeBytes - reserveBytes) / replicaBytes))
+  if (places <= 0) return { room: 0, obstacle: 'full' }
+  if (hasImage !== true) return { room: 0, obstacle: hasImage === false ? 'no-image' : undefined }
+  if (fitting <= 0) return { room: 0, obstacle: 'no-memory' }
+  return { room: Math.min(places, fitting), obstacle: undefined }
+}
+
+/** Returns the memory that one more replica needs. A replica may grow to its limit. */
+export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | undefined): number {
+  return template.mem_limit ?? Math.max(MIB, measuredBytes ?? UNKNOWN_BYTES)
+}
+
+/** Somebody may delete an image that no container uses, or the engine may stop. */
+const IMAGE_CHECK_MS = 30_000
+const IMAGE_RETRY_MS_MIN = 2_000
+
+interface ImageDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly supervisor: Pick<Supervisor, 'pullImageOf'>
+  readonly onChange: () => void
+}
+
+/** Keeps the image of one service on this host, so that healing needs no registry. */
+export class ImagePuller {
+  readonly image: string | undefined
+  /** Undefined until the first pull has ended. */
+  hasImage: boolean | undefined
+  problem: string | undefined
+  readonly #template: ServiceSpec
+  readonly #deps: ImageDeps
+  #failures = 0
+  #timer: Timer | undefined
+  #isStopped = false
+
+  constructor(template: ServiceSpec, deps: ImageDeps) {
+    this.image = template.image
+    this.#template = template
+    this.#deps = deps
+    if (template.image === undefined) this.hasImage = true
+    else void this.#pull()
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#timer?.cancel()
+  }
+
+  async #pull(): Promise<void> {
+    const { clock, log, supervisor, onChange } = this.#deps
+    const problem = await supervisor.pullImageOf(this.#template).then(() => undefined, messageOf)
+    if (this.#isStopped) return
+    if (problem !== undefined && this.hasImage !== false)
+      log.warn(
+        { service: this.#template.name, reason: problem },
+        'this host starts no replica until it has the image; trying again',
+      )
+    this.problem = problem
+    this.hasImage = problem === undefined
+    const retryMs = backoffMs({ minMs: IMAGE_RETRY_MS_MIN, maxMs: IMAGE_CHECK_MS }, this.#failures)
+    this.#timer = clock.after(this.hasImage ? IMAGE_CHECK_MS : retryMs, () => void this.#pull())
+    this.#failures = this.hasImage ? 0 : this.#failures + 1
+    onChange()
+  }
+}

@@ -1,0 +1,217 @@
+import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../../base/tools/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
+import type { Drains } from '../../balancer/drain/index.ts'
+import type { BalancerView, Peer, Share } from '../../cluster/tags/share.ts'
+import type { OwnService, Replica } from '../placement/index.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import {
+  replicaNumber,
+  type ServiceSpec,
+  type ServiceStatus,
+  type Supervisor,
+} from '../../host/supervisor/index.ts'
+import { type CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
+import { ReplicaStates } from './replica-states.ts'
+import { type HostMemory, ImagePuller, replicaBytesOf, roomFor } from './room.ts'
+import type { SavedService } from './saved.ts'
+import { toSentence } from './sentences.ts'
+
+export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['scale']> }
+
+interface ServiceDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: PeerQueries
+  readonly supervisor: Supervisor
+  readonly tags: NodeTags
+  readonly state: Pick<SharedState, 'isBehind'>
+  readonly drains: Drains
+  readonly completeDeploys: CompleteDeploys
+  readonly onChange: () => void
+}
+
+/** The facts of the ring and the host that all services share in one pass. */
+export interface SharedFacts {
+  readonly peers: readonly Peer[]
+  /** The views of all alive balancers. This node can be one of them. */
+  readonly balancers: readonly BalancerView[]
+  readonly freeBytes: number
+  readonly totalBytes: number
+  readonly isLeaving: boolean
+  readonly override: number | undefined
+}
+
+/** The default of `ready.timeout`. */
+const START_MS_MAX = 60_000
+const MIB = 2 ** 20
+
+/** One service with `scale` on this host. */
+export class ScaledService {
+  template: Template
+  /** The service is no longer in the configuration. Its replicas serve until other hosts have replaced them. */
+  isRemoved = false
+  /** The memory of the largest replica at the last measurement. */
+  #measuredBytes: number | undefined
+  /** The same on other hosts that serve now. Set only while this host has no replica to measure. */
+  #heardBytes: number | undefined
+  readonly version: OwnVersion
+  readonly #deps: ServiceDeps
+  readonly #states: ReplicaStates
+  #image: ImagePuller
+  #lastFailure: string | undefined
+  /** The replica that `#lastFailure` is about. */
+  #failedName: string | undefined
+
+  constructor(template: Template, saved: SavedService | undefined, deps: ServiceDeps) {
+    this.template = template
+    this.#measuredBytes = saved?.bytes
+    this.version = new OwnVersion(saved, deps.clock.wallMs())
+    this.#deps = deps
+    this.#states = new ReplicaStates(deps)
+    this.#image = new ImagePuller(template, deps)
+  }
+
+  get name(): string {
+    return this.template.name
+  }
+
+  get startMsMax(): number {
+    return this.template.ready.timeout ?? START_MS_MAX
+  }
+
+  /** The text of the engine or of a replica that explains why nothing starts. */
+  get detail(): string | undefined {
+    return this.#image.problem ?? this.#lastFailure
+  }
+
+  /** Returns the fields of this host's share that placement does not know. */
+  shareFacts({ isEmptied }: Share): Pick<Share, 'megabytes' | 'stopping' | 'concurrency'> {
+    // Only a drain of the host waits for them, and each change of the share is gossiped.
+    const stopping = isEmptied ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
+    return {
+      megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
+      concurrency: Math.ceil(this.template.scale.concurrency ?? 0),
+      stopping: Math.min(stopping, HOST_REPLICAS_MAX),
+    }
+  }
+
+  get #replicaBytes(): number {
+    return replicaBytesOf(this.template, this.#heardBytes ?? this.#measuredBytes)
+  }
+
+  configure(template: Template): void {
+    this.template = template
+    if (template.image === this.#image.image) return
+    this.#image.stop()
+    this.#image = new ImagePuller(template, this.#deps)
+  }
+
+  instances(): ServiceStatus[] {
+    return this.#deps.supervisor.replicasOf(this.name)
+  }
+
+  /** Returns the memory that replicas will take which do not use it yet. */
+  promisedBytes(): number {
+    const starting = this.instances().filter(({ state }) => state !== 'ready' && state !== 'stopping')
+    return starting.length * this.#replicaBytes
+  }
+
+  noteMemory(measured: Awaited<ReturnType<HostMemory['byInstance']>>): void {
+    const own = measured.filter(({ name }) => replicaNumber(this.name, name) !== undefined)
+    const bytes = Math.max(0, ...own.map(({ memoryBytes = 0 }) => memoryBytes))
+    // Each new value is saved and gossiped, so small changes do not count.
+    const known = this.#measuredBytes ?? 0
+    if (bytes > known * 1.1 || (bytes > 0 && bytes < known / 2)) this.#measuredBytes = bytes
+  }
+
+  observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
+    const { clock, serf, tags, state, drains, completeDeploys } = this.#deps
+    const { name, pool, scale } = this.template
+    const knowsRing = peers.some(({ shares }) => shares.has(name)) && !state.isBehind()
+    this.version.follow(completeDeploys.numberOf(name), knowsRing, clock.wallMs())
+    const instances = this.instances()
+    const serving = aliveShares(peers, name).filter(share => share.serving > 0)
+    const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
+    const heardBytes = MIB * Math.max(0, ...serving.map(share => share.megabytes))
+    this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
+    // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
+    const counted = instances.filter(status => status.isSurplus || !drains.hasInstance(status))
+    const isDown = ({ endpoint }: ServiceStatus) =>
+      balancers.length > 0 &&
+      balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
+    const replicas = this.#states.of(counted, isDown)
+    this.#noteFailure(instances, replicas)
+    const room = roomFor(this.template, {
+      replicas: new Set(instances.map(status => status.name)).size,
+      listedMax: tags.replicasMax(),
+      hasImage: this.#image.hasImage,
+      freeBytes,
+      totalBytes,
+      replicaBytes: this.#replicaBytes,
+      isFirst: instances.length + serving.length === 0,
+    })
+    return {
+      name,
+      pool,
+      min: scale.min,
+      max: scale.max,
+      override,
+      startMsMax: this.startMsMax,
+      replicas,
+      ...room,
+      isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
+      ...this.version.forPlacement(),
+    }
+  }
+
+  saved(): SavedService {
+    return { name: this.name, ...this.version.saved(), bytes: this.#measuredBytes }
+  }
+
+  stop(): void {
+    this.#states.stop()
+    this.#image.stop()
+  }
+
+  /** If all other hosts are gone or drained, a drain does not keep the service down. With `--force` it does. */
+  #isDrained(peers: readonly Peer[]): boolean {
+    const { serf, drains } = this.#deps
+    const { name, pool } = this.template
+    const drain = drains.ofHost(serf.local().name, pool)
+    if (drain === undefined || drain.forced) return drain !== undefined
+    return peers.some(
+      peer => peer.status === 'alive' && peer.shares.has(name) && !drains.ofHost(peer.name, pool),
+    )
+  }
+
+  /** Placement removes a replica that has failed, so its words are kept here. */
+  #noteFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
+    const failed = instances.find(({ state }) => state === 'backoff' || state === 'quarantined')
+    if (failed?.failure !== undefined) {
+      this.#lastFailure = toSentence(failed.failure.reason)
+      this.#failedName = failed.name
+    } else if (replicas.some(({ name, state }) => name === this.#failedName && state === 'serving'))
+      this.#lastFailure = this.#failedName = undefined
+    if (this.#states.isUnreachable) this.#lastFailure = toSentence({ code: 'replica-unreachable' })
+  }
+}
+
+/** Returns the shares of the other alive hosts that can keep or take replicas of a service. */
+export function stayingShares(peers: readonly Peer[], service: string): Share[] {
+  return aliveShares(peers, service).filter(({ isEmptied }) => !isEmptied)
+}
+
+function aliveShares(peers: readonly Peer[], service: string): Share[] {
+  return peers.flatMap(({ status, shares }) => (status === 'alive' ? (shares.get(service) ?? []) : []))
+}
+
+/** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
+export function isHandingOver(own: Share, others: readonly Share[]): boolean {
+  // A barred host announces no room, but it starts a replica that no other host can take.
+  const isLastResort = ({ obstacle, failed }: Share) => obstacle === 'starts-fail' && failed === 0
+  const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0 || others.some(isLastResort)
+  return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.number)
+}

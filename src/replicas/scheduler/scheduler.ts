@@ -1,0 +1,519 @@
+import * as z from 'zod'
+import {
+  type Clock,
+  deferred,
+  Listeners,
+  type Log,
+  messageOf,
+  type Scope,
+  StateFile,
+  sumOf,
+  TickTimer,
+} from '../../base/tools/index.ts'
+import { balancerViewIn, peerOf, parseShare, shareText, shareTags } from '../../cluster/tags/index.ts'
+import type { Call, Peers } from '../../cluster/peers/index.ts'
+import type { SharedState } from '../../cluster/state/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
+import { Drains } from '../../balancer/drain/index.ts'
+import type { Journal } from '../../base/journal/index.ts'
+import {
+  type Cause,
+  type Effect,
+  Placement,
+  readSavedPlacement,
+  type World,
+} from '../placement/index.ts'
+import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
+import type { Engine } from '../../gossip/serf/index.ts'
+import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
+import { CompleteDeploys } from './deploy-numbers.ts'
+import { InTraffic } from './in-traffic.ts'
+import type { HostMemory, Problem } from './room.ts'
+import { SavedReplicas } from './saved.ts'
+import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
+import { toSentence } from './sentences.ts'
+
+interface SchedulerDeps {
+  readonly clock: Clock
+  readonly log: Log
+  readonly serf: Engine
+  readonly peers: Peers
+  readonly state: SharedState
+  readonly supervisor: Supervisor
+  readonly tags: NodeTags
+  readonly journal: Pick<Journal, 'append'>
+  readonly memory: HostMemory
+  /** The numbers from `muster scale`. */
+  readonly overrides: {
+    get(service: string): number | undefined
+    onChange(listener: () => void): () => void
+  }
+  /** The file for the next agent. */
+  readonly path: string
+  /** True if the settings name members to join, or a way to find them. */
+  readonly joinsOthers: boolean
+}
+
+/**
+ * Asks a host for its share of a service as it is now. The request is the service's name. This is a query,
+ * because a short silence counts as a sign of death, and a TLS handshake can take as long.
+ */
+const SHARE_CALL: Call<string, string> = {
+  name: 'share',
+  request: z.string().refine(isPoolName),
+  answer: z.string(),
+  timeoutMs: 1_000,
+}
+
+/** Free memory and the ages of replicas change without an event, so a pass runs at least this often. */
+const PASS_MS = 1_000
+/** If no pass has run for this long, the host has slept. */
+const SLEEP_MS = 3_000
+const MEASURE_MS = 30_000
+/** A new replica is measured this long after it has begun to serve. */
+const FIRST_MEASURE_MS = 2_000
+
+/** Announces the replicas that an earlier agent has left, so that the node's first message has them. */
+export function announceFirstShares(supervisor: Supervisor, tags: NodeTags): void {
+  const shares = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
+    const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
+    const serving = new Set(running.map(status => status.name)).size
+    return [name, emptyShare({ min, max, pool, serving })] as const
+  })
+  announce(tags, shares)
+}
+
+/** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
+export class Scheduler {
+  readonly #deps: SchedulerDeps
+  readonly #file: StateFile<SavedReplicas>
+  readonly #placement: Placement
+  readonly #drains: Drains
+  readonly #completeDeploys: CompleteDeploys
+  readonly #inTraffic: InTraffic
+  readonly #services = new Map<string, ScaledService>()
+  /** The services that have reached their number once. Removed services keep running until all have. */
+  readonly #placed = new WeakSet<ScaledService>()
+  readonly #timer: TickTimer
+  readonly #passes: Listeners
+  #saved: SavedReplicas | undefined
+  #savedJson = ''
+  #written: Promise<void> = Promise.resolve()
+  #shares: ReadonlyMap<string, Share> = new Map()
+  #peers: readonly Peer[] = []
+  #lastPassMs: number | undefined
+  #nextMeasureMs = 0
+  #hasKnownPeers: boolean
+  #isAlone = false
+  #isScheduled = false
+  #isLeaving = false
+  #isStopped = false
+
+  private constructor(
+    file: StateFile<SavedReplicas>,
+    saved: SavedReplicas | undefined,
+    deps: SchedulerDeps,
+  ) {
+    const { clock, log } = deps
+    this.#deps = deps
+    this.#file = file
+    this.#saved = saved
+    this.#hasKnownPeers = saved?.hasKnownPeers ?? false
+    const placement =
+      saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
+    this.#placement = new Placement(placement, clock.nowMs())
+    this.#drains = new Drains(deps)
+    this.#completeDeploys = new CompleteDeploys(deps)
+    this.#inTraffic = new InTraffic(deps)
+    this.#timer = new TickTimer(clock, () => this.#pass())
+    this.#passes = new Listeners('scheduler', log)
+  }
+
+  /** Never throws. */
+  static async start(deps: SchedulerDeps, scope: Scope): Promise<Scheduler> {
+    const { log, serf, peers, supervisor, overrides, path } = deps
+    const file = new StateFile(path, SavedReplicas)
+    const saved = await file.read().catch((failure: unknown) => {
+      log.warn(
+        { path, reason: messageOf(failure) },
+        'cannot read what the last agent knew about replicas; learning it again',
+      )
+      return undefined
+    })
+    const scheduler = new Scheduler(file, saved, deps)
+    const wake = () => scheduler.wake()
+    scope.defer(() => scheduler.stop())
+    scope.defer(serf.onChange(wake))
+    scope.defer(supervisor.onChange(wake))
+    scope.defer(supervisor.onConfigured(wake))
+    scope.defer(overrides.onChange(wake))
+    scope.defer(scheduler.#drains.onChange(wake))
+    scope.defer(scheduler.#completeDeploys.onChange(wake))
+    scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)?.then(shareText)))
+    scheduler.#pass()
+    return scheduler
+  }
+
+  /** Runs a pass soon. */
+  wake(): void {
+    if (this.#isScheduled) return
+    this.#isScheduled = true
+    queueMicrotask(() => {
+      this.#isScheduled = false
+      this.#pass()
+    })
+  }
+
+  /** Says for which services this host starts no more replicas, and why. */
+  problems(): Problem[] {
+    return [...this.#shares].flatMap(([service, { obstacle }]) => {
+      const hasDetail = obstacle === 'no-image' || obstacle === 'starts-fail'
+      const detail = hasDetail ? this.#services.get(service)?.detail : undefined
+      return obstacle === undefined ? [] : { service, obstacle, detail }
+    })
+  }
+
+  /** Notes that this host has got the version of a deploy. */
+  tookDeploy(service: string, deploy: number): void {
+    this.#services.get(service)?.version.take(deploy, this.#deps.clock.wallMs())
+    this.wake()
+  }
+
+  /** Returns the number for `tookDeploy` if only this host restarts. With that number, the host is not outdated. */
+  presentDeploy(service: string): number {
+    return this.#services.get(service)?.version.present(this.#deps.clock.wallMs()) ?? 0
+  }
+
+  /** No replica moves by itself while any host announces a deploy. A complete deploy also ends the announcement. */
+  setDeploying(service: string, isDeploying: boolean): void {
+    const version = this.#services.get(service)?.version
+    if (version !== undefined) version.isDeploying = isDeploying
+    this.wake()
+  }
+
+  /**
+   * Starts a replica if another host has at least two more. That host then drains one. Waits only if this agent has
+   * just started. @returns the name of the new replica
+   */
+  async takeReplica(service: string, signal?: AbortSignal): Promise<string | undefined> {
+    const isSettled = () => this.#isStopped || this.#shares.get(service)?.isSettling !== true
+    if (!isSettled()) {
+      const { promise, resolve } = deferred()
+      const stopChecking = this.#passes.add(() => isSettled() && resolve())
+      await promise
+      stopChecking()
+    }
+    if (signal?.aborted === true) return undefined
+    const names = () => this.#deps.supervisor.replicasOf(service).map(({ name }) => name)
+    const before = names()
+    this.#placement.allowMove(service)
+    this.#pass()
+    return names().find(name => !before.includes(name))
+  }
+
+  shareOf(service: string): Share | undefined {
+    return this.#shares.get(service)
+  }
+
+  /**
+   * Lets other hosts replace this host's replicas, and starts none from now on. Resolves when all replicas drain.
+   * Resolves earlier if they have no other place, after their `ready.timeout`, or on abort. Never rejects.
+   */
+  async handOver(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps
+    this.#isLeaving = true
+    this.#pass()
+    const startedMs = clock.nowMs()
+    const waiting = () =>
+      [...this.#services.values()].filter(
+        service => this.#isHandingOver(service.name) && clock.nowMs() < startedMs + service.startMsMax,
+      )
+    const isOver = () => signal.aborted || this.#isStopped || waiting().length === 0
+    if (isOver()) return
+    const services = waiting().map(({ name }) => name)
+    log.info(
+      { services },
+      'waiting until other hosts have replaced the replicas; to stop now, press Ctrl-C again or send a second SIGTERM',
+    )
+    const { promise, resolve } = deferred()
+    const check = () => isOver() && resolve()
+    const stopChecking = this.#passes.add(check)
+    signal.addEventListener('abort', check, { once: true })
+    await promise
+    stopChecking()
+    const left = services.filter(name => (this.#shares.get(name)?.serving ?? 0) > 0)
+    if (left.length > 0)
+      log.warn({ services: left }, 'some replicas stop before another host has replaced them')
+  }
+
+  /** Starts and stops nothing from now on. Can be called twice. */
+  async stop(): Promise<void> {
+    this.#isStopped = true
+    this.#timer.stop()
+    for (const service of this.#services.values()) service.stop()
+    this.#passes.notify()
+    await this.#written
+  }
+
+  #pass(): void {
+    const { clock, tags } = this.#deps
+    if (this.#isStopped) return
+    const hadServices = this.#services.size > 0
+    this.#followConfiguration()
+    if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
+    this.#peers = this.#observePeers()
+    let decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    // The share must tell about a start or a stop before anybody can ask for it.
+    while (decision.effects.map(effect => this.#perform(effect)).includes(true))
+      decision = this.#placement.decide(this.#observe(), clock.nowMs())
+    this.#measureIfDue(decision.shares)
+    this.#shares = new Map(
+      [...decision.shares].map(([name, share]) => [
+        name,
+        { ...share, ...this.#services.get(name)?.shareFacts(share) },
+      ]),
+    )
+    announce(tags, [...this.#shares])
+    this.#makeRoomIfNeeded()
+    this.#allowRemovingIfSafe()
+    this.#save()
+    this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
+    this.#timer.schedule(
+      Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS),
+    )
+    this.#passes.notify()
+  }
+
+  #followConfiguration(): void {
+    const { supervisor } = this.#deps
+    const templates = templatesOf(supervisor)
+    for (const template of templates) {
+      const saved = this.#saved?.services.find(({ name }) => name === template.name)
+      const service =
+        this.#services.get(template.name) ??
+        new ScaledService(template, saved, {
+          ...this.#deps,
+          drains: this.#drains,
+          completeDeploys: this.#completeDeploys,
+          onChange: () => this.wake(),
+        })
+      service.configure(template)
+      this.#services.set(template.name, service)
+    }
+    for (const [name, service] of this.#services) {
+      service.isRemoved = !templates.some(template => template.name === name)
+      const hasLostScale = supervisor.wanted('configuration').some(spec => spec.name === name)
+      if (!service.isRemoved || (!hasLostScale && service.instances().length > 0)) continue
+      service.stop()
+      this.#services.delete(name)
+    }
+  }
+
+  /** Also tells placement if this host has slept, or has been cut off from all others. */
+  #observePeers(): Peer[] {
+    const { clock, serf } = this.#deps
+    const self = serf.local().name
+    const peers = serf
+      .members()
+      .filter(({ name }) => name !== self)
+      .map(peerOf)
+    const count = (wanted: Peer['status']) => peers.filter(({ status }) => status === wanted).length
+    // If only one other member has failed, nobody knows who was cut off.
+    const isAlone = count('alive') === 0 && count('failed') > 1
+    const hasSlept = clock.nowMs() - (this.#lastPassMs ?? clock.nowMs()) > SLEEP_MS
+    if (hasSlept || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
+    this.#isAlone = isAlone
+    if (peers.length > 0)
+      this.#hasKnownPeers = count('left') < peers.length || peers.some(({ shares }) => shares.size > 0)
+    return peers
+  }
+
+  #observe(): World {
+    const { serf, tags, memory, overrides, joinsOthers } = this.#deps
+    const peers = this.#peers
+    const services = [...this.#services.values()]
+    const balancer = balancerViewIn(tags.all())
+    const others = peers.flatMap(peer => (peer.status === 'alive' ? (peer.balancer ?? []) : []))
+    const { usedBytes, totalBytes } = memory.now()
+    const facts = {
+      peers,
+      balancers: balancer === undefined ? others : [balancer, ...others],
+      freeBytes:
+        totalBytes - usedBytes - services.reduce((sum, service) => sum + service.promisedBytes(), 0),
+      totalBytes,
+      isLeaving: this.#isLeaving,
+    }
+    return {
+      self: serf.local().name,
+      services: services.map(service =>
+        service.observe({ ...facts, override: overrides.get(service.name) }),
+      ),
+      balancer,
+      peers,
+      expectsPeers: joinsOthers || this.#hasKnownPeers,
+    }
+  }
+
+  /** @returns true if this host's replicas have changed */
+  #perform(effect: Effect): boolean {
+    const { supervisor, journal, log } = this.#deps
+    if (effect.kind === 'ask') {
+      void this.#ask(effect)
+      return false
+    }
+    const { service, cause } = effect
+    const replica = effect.kind === 'start' ? supervisor.addReplica(service) : effect.replica
+    if (replica === undefined) return false
+    if (effect.kind === 'stop') supervisor.removeReplica(replica, urgencyOf(cause))
+    else this.#keepBelowMax(service)
+    const why = {
+      code: effect.kind === 'start' ? 'replica-starts' : 'replica-stops',
+      replica,
+      cause,
+    } as const
+    const what = toSentence(why)
+    log.info({ service }, what)
+    journal.append({
+      kind: 'scale',
+      service,
+      what,
+      pool: this.#services.get(service)?.template.pool,
+      why,
+    })
+    return true
+  }
+
+  async #ask({ id, service, hosts }: Extract<Effect, { kind: 'ask' }>): Promise<void> {
+    const { clock, peers } = this.#deps
+    const tell = (host: string, share: Share) => {
+      this.#placement.answered(id, host, share, clock.nowMs())
+      this.wake()
+    }
+    let counted: ReturnType<InTraffic['ask']> | undefined
+    const onAnswer = (host: string, share: Share) => {
+      const { pool, marked = 0 } = this.#shares.get(service) ?? {}
+      if (pool === undefined || marked === 0) return tell(host, share)
+      // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
+      tell(host, { ...share, serving: 0 })
+      counted ??= this.#inTraffic.ask(pool)
+      void counted.then(countOf =>
+        tell(host, { ...share, serving: Math.min(share.serving, countOf(host)) }),
+      )
+    }
+    await peers.askNodes(SHARE_CALL, hosts, service, (host, text) => {
+      const share = parseShare(text)
+      if (share !== undefined) onAnswer(host, share)
+    })
+  }
+
+  #answer(service: string): Promise<Share> | undefined {
+    // Hosts also ask balancers. They take a silent balancer for dead, and ignore which servers it has up.
+    if (!this.#services.has(service)) return Promise.resolve(emptyShare())
+    this.#pass()
+    const share = this.#shares.get(service)
+    return share && Promise.resolve(share)
+  }
+
+  #isHandingOver(service: string): boolean {
+    const own = this.#shares.get(service)
+    return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
+  }
+
+  /** Without this, each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
+  #keepBelowMax(service: string): void {
+    const { pool, scale } = this.#services.get(service)?.template ?? {}
+    if (pool === undefined || scale === undefined) return
+    const others = stayingShares(this.#peers, service)
+    this.#deps.supervisor.hurryAbove(
+      service,
+      scale.max - sumOf(others, 'serving') - sumOf(others, 'starting'),
+    )
+  }
+
+  /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
+  #makeRoomIfNeeded(): void {
+    for (const [service, own] of this.#shares) {
+      if (own.pool === undefined) continue
+      const shares = [own, ...stayingShares(this.#peers, service)]
+      const isShort = sumOf(shares, 'serving') + sumOf(shares, 'starting') < own.number
+      if (isShort && !own.isEmptied && sumOf(shares, 'room') === 0) this.#deps.supervisor.hurry(service)
+    }
+  }
+
+  #allowRemovingIfSafe(): void {
+    const services = [...this.#services.values()]
+    for (const service of services) {
+      const shares = [
+        this.#shares.get(service.name) ?? [],
+        stayingShares(this.#peers, service.name),
+      ].flat()
+      const [serving, coming] = [
+        sumOf(shares, 'serving'),
+        sumOf(shares, 'starting') + sumOf(shares, 'room'),
+      ]
+      if (serving >= (shares[0]?.number ?? 0) || (serving > 0 && coming === 0))
+        this.#placed.add(service)
+    }
+    const isSafe = (service: ScaledService) =>
+      service.isRemoved ? !this.#isHandingOver(service.name) : this.#placed.has(service)
+    if (services.every(isSafe)) this.#deps.supervisor.allowRemoving()
+  }
+
+  #measureIfDue(shares: ReadonlyMap<string, Share>): void {
+    const { clock, memory, log } = this.#deps
+    const hasNewReplica = [...shares].some(
+      ([name, { serving }]) => serving > (this.#shares.get(name)?.serving ?? 0),
+    )
+    if (hasNewReplica)
+      this.#nextMeasureMs = Math.min(this.#nextMeasureMs, clock.nowMs() + FIRST_MEASURE_MS)
+    if (clock.nowMs() < this.#nextMeasureMs || sumOf([...shares.values()], 'serving') === 0) return
+    this.#nextMeasureMs = clock.nowMs() + MEASURE_MS
+    const note = (measured: Awaited<ReturnType<HostMemory['byInstance']>>) => {
+      for (const service of this.#services.values()) service.noteMemory(measured)
+    }
+    memory
+      .byInstance()
+      .then(note, (failure: unknown) =>
+        log.debug({ reason: messageOf(failure) }, 'cannot measure the memory of replicas'),
+      )
+  }
+
+  #save(): void {
+    const { clock, log, path } = this.#deps
+    const facts = {
+      hasKnownPeers: this.#hasKnownPeers,
+      services: [...this.#services.values()].map(service => service.saved()),
+    }
+    // The durations in placement's part change all the time. Its other values do not.
+    const json = JSON.stringify([facts, this.#placement.saved(0)])
+    if (json === this.#savedJson) return
+    this.#savedJson = json
+    this.#saved = { ...facts, atMs: clock.wallMs(), placement: this.#placement.saved(clock.nowMs()) }
+    this.#written = this.#file
+      .write(this.#saved)
+      .catch((failure: unknown) =>
+        log.warn(
+          { path, reason: messageOf(failure) },
+          'cannot save what this host knows about replicas; they keep running',
+        ),
+      )
+  }
+}
+
+function urgencyOf({ code }: Cause): Urgency {
+  if (code === 'too-many' || code === 'not-needed') return 'unasked'
+  if (code === 'starts-fail') return 'failed'
+  return code === 'host-emptied' ? 'graceful' : 'urgent'
+}
+
+function templatesOf(supervisor: Supervisor): Template[] {
+  return supervisor.wanted('configuration').filter((spec): spec is Template => spec.scale !== undefined)
+}
+
+function announce(tags: NodeTags, shares: readonly (readonly [service: string, Share])[]): void {
+  tags.setScaleTags(
+    'shares',
+    Object.fromEntries(shares.flatMap(([name, share]) => Object.entries(shareTags(name, share)))),
+  )
+}

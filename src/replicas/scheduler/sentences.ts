@@ -1,0 +1,52 @@
+/** Says why a replica starts, stops or is given up. */
+import { ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import type { Cause } from '../placement/index.ts'
+import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
+
+/** An event of a replica on this host. */
+export type ReplicaMessage =
+  /** Placement has started or stopped a replica on this host. */
+  | {
+      readonly code: 'replica-starts' | 'replica-stops'
+      readonly replica: string
+      readonly cause: Cause
+    }
+  /** A replica is ready on its host, but balancers do not use it. */
+  | { readonly code: 'replica-unreachable' }
+
+export const REPLICA_SENTENCES: Sentences<ReplicaMessage> = {
+  'replica-starts': ({ replica, cause }) =>
+    say`replica ${replica} starts${ifKnown`, because ${placementCause(cause)}`}`,
+  'replica-stops': ({ replica, cause }) =>
+    say`replica ${replica} stops${ifKnown`, because ${placementCause(cause)}`}`,
+  'replica-unreachable':
+    'it was ready on its host, but the balancers got no good answer from it. It may hang, or a firewall may close its port: `port: auto` takes 20000 to 29999',
+}
+
+export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
+  code: { ...REPLICA_SENTENCES, ...SERVICE_REASONS },
+})
+
+/** Returns undefined for a cause that this version does not know. */
+function placementCause(cause: Cause | undefined): string | undefined {
+  switch (cause?.code) {
+    case 'too-few':
+      return say`the ring has fewer than ${cause.number}`
+    case 'too-many':
+      return say`the ring has more than ${cause.number}`
+    case 'host-lost':
+      return say`${cause.host} is lost`
+    case 'host-emptied':
+      return say`${cause.host} is being emptied`
+    case 'host-outdated':
+      return say`${cause.host} has missed a deploy`
+    case 'rebalance':
+      return 'the hosts even out their shares'
+    case 'starts-fail':
+      return 'a replica fails again and again'
+    case 'not-needed':
+      return 'the ring has enough without it'
+    default:
+      return undefined
+  }
+}
