@@ -1,184 +1,30 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { dirname, join, relative, resolve } from 'node:path'
+import { basename, dirname, join, relative, resolve } from 'node:path'
 import { parseSync } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
-/** The modules that each module may import, as the table in docs/architecture.md has them. */
-const mayImport: Record<string, readonly string[]> = {
-  base: [],
-  codec: ['base'],
-  memberlist: ['codec', 'base'],
-  serf: ['memberlist', 'codec', 'base'],
-  joining: ['serf', 'base'],
-  handlers: ['serf', 'base'],
-  outbound: ['base'],
-  logs: ['journal', 'outbound', 'base'],
-  docker: ['base'],
-  placement: ['base'],
-  supervisor: ['docker', 'logs', 'base'],
-  pool: ['base'],
-  vip: ['supervisor', 'base'],
-  haproxy: ['pool', 'base'],
-  acme: ['base'],
-  journal: ['base'],
-  import: ['haproxy', 'supervisor', 'base'],
-  api: ['base'],
-  ledger: [],
-  dashboard: ['api', 'base'],
-  metrics: ['api', 'haproxy', 'supervisor', 'logs', 'codec', 'base'],
-  config: [
-    'vip',
-    'outbound',
-    'logs',
-    'placement',
-    'api',
-    'acme',
-    'haproxy',
-    'supervisor',
-    'handlers',
-    'joining',
-    'serf',
-    'base',
-  ],
-  cluster: [
-    'placement',
-    'config',
-    'api',
-    'pool',
-    'supervisor',
-    'joining',
-    'serf',
-    'memberlist',
-    'codec',
-    'base',
-  ],
-  routes: ['api', 'haproxy', 'pool', 'base'],
-  providers: [
-    'routes',
-    'outbound',
-    'cluster',
-    'config',
-    'api',
-    'haproxy',
-    'pool',
-    'supervisor',
-    'placement',
-    'docker',
-    'serf',
-    'memberlist',
-    'base',
-  ],
-  drain: ['vip', 'cluster', 'api', 'journal', 'haproxy', 'pool', 'supervisor', 'serf', 'codec', 'base'],
-  scaling: [
-    'providers',
-    'metrics',
-    'cluster',
-    'config',
-    'api',
-    'journal',
-    'haproxy',
-    'pool',
-    'supervisor',
-    'placement',
-    'serf',
-    'codec',
-    'base',
-  ],
-  scheduler: [
-    'drain',
-    'cluster',
-    'api',
-    'journal',
-    'pool',
-    'supervisor',
-    'placement',
-    'docker',
-    'serf',
-    'codec',
-    'base',
-  ],
-  deploy: [
-    'scheduler',
-    'drain',
-    'cluster',
-    'config',
-    'api',
-    'journal',
-    'supervisor',
-    'placement',
-    'serf',
-    'base',
-  ],
-  diagnostics: [
-    'routes',
-    'metrics',
-    'providers',
-    'vip',
-    'scheduler',
-    'scaling',
-    'placement',
-    'drain',
-    'cluster',
-    'config',
-    'api',
-    'journal',
-    'haproxy',
-    'pool',
-    'supervisor',
-    'logs',
-    'serf',
-    'codec',
-    'base',
-  ],
-  agent: [
-    'routes',
-    'metrics',
-    'vip',
-    'scheduler',
-    'scaling',
-    'placement',
-    'diagnostics',
-    'deploy',
-    'drain',
-    'providers',
-    'cluster',
-    'config',
-    'api',
-    'journal',
-    'acme',
-    'haproxy',
-    'pool',
-    'supervisor',
-    'logs',
-    'handlers',
-    'joining',
-    'serf',
-    'memberlist',
-    'codec',
-    'base',
-  ],
-  cli: [
-    'placement',
-    'agent',
-    'deploy',
-    'config',
-    'api',
-    'import',
-    'haproxy',
-    'logs',
-    'handlers',
-    'serf',
-    'memberlist',
-    'codec',
-    'base',
-  ],
+/** The layers and their modules, as in docs/architecture.md. A module imports only modules before it. */
+const LAYERS: Readonly<Record<string, readonly string[]>> = {
+  base: ['tools', 'codec', 'outbound', 'docker', 'journal'],
+  gossip: ['memberlist', 'serf', 'joining', 'handlers'],
+  cluster: ['api', 'tags', 'node', 'peers', 'state'],
+  host: ['logs', 'supervisor', 'announce'],
+  balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'routes', 'providers', 'drain'],
+  replicas: ['placement', 'scheduler', 'autoscaler', 'deploy'],
+  operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
+/** These modules join the layers into one program. */
+const PROGRAM = ['config', 'agent', 'cli']
+const MODULES = [
+  ...Object.entries(LAYERS).flatMap(([layer, modules]) => modules.map(name => `${layer}/${name}`)),
+  ...PROGRAM,
+]
 /**
  * The folders inside each module. A folder imports only those before it. `.` stands for the files beside `index.ts`.
  * Modules that are not listed have no folders.
  */
 const order: Record<string, readonly string[]> = {
-  base: ['.', 'drivers'],
+  tools: ['.', 'drivers'],
   memberlist: ['wire', '.', 'drivers'],
   serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'remote', 'drivers'],
   joining: ['.', 'mdns'],
@@ -195,7 +41,7 @@ const order: Record<string, readonly string[]> = {
   dashboard: ['.', 'drivers', 'views'],
   config: ['drivers', '.'],
   routes: ['.', 'labels'],
-  cluster: ['drivers', 'tags', 'peers', 'state', 'joining', '.'],
+  announce: ['drivers', '.'],
   providers: [
     'drivers',
     '.',
@@ -212,7 +58,7 @@ const order: Record<string, readonly string[]> = {
     'zookeeper',
     'traefik',
   ],
-  scaling: ['drivers', '.', 'orchestrators'],
+  autoscaler: ['drivers', '.', 'orchestrators'],
   import: ['.', 'haproxy', 'services'],
   diagnostics: ['drivers', 'alerts', 'traffic', 'why', 'report'],
   agent: [
@@ -274,39 +120,32 @@ const everyLocal = files
   .flatMap(name => importsOf(join(src, name)))
   .filter(found => found.target.startsWith('.'))
   .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
-/** Says what tags mean. It imports nothing, so each module may import it. */
-const TAGS = 'cluster/tags/tags.ts'
-const local = everyLocal.filter(({ to }) => !to.startsWith('../') && to !== TAGS)
-const moduleOf = (path: string) => path.replace(/^src\//, '').split('/')[0] as string
+/** These files say what tags mean. They import nothing, so short commands and pure modules can use them. */
+const TAGS = ['cluster/tags/tags.ts', 'cluster/tags/share.ts']
+const local = everyLocal.filter(({ to }) => !to.startsWith('../') && !TAGS.includes(to))
 
-test('every module has its place in the picture', () => {
-  expect(
-    [...new Set(files.filter(name => name.includes('/')).map(moduleOf))].filter(
-      name => !(name in mayImport),
-    ),
-  ).toEqual([])
+/** Splits `gossip/serf/core/core.ts` into `gossip/serf` and `core/core.ts`. */
+function split(path: string): { module: string; inside: string } {
+  const parts = path.replace(/^src\//, '').split('/')
+  const depth = (parts[0] as string) in LAYERS ? 2 : 1
+  return { module: parts.slice(0, depth).join('/'), inside: parts.slice(depth).join('/') }
+}
+const moduleOf = (path: string) => split(path).module
+
+test('every module has its place in a layer', () => {
+  expect([...new Set(files.map(moduleOf))].sort()).toEqual(MODULES.toSorted())
 })
 
-test('docs/architecture.md lists each module after those that it may import', () => {
+test('docs/architecture.md lists the modules in their order', () => {
   const page = readFileSync(join(root, 'docs/architecture.md'), 'utf8')
-  const listed = [...page.matchAll(/^\| `(\w+)` \|/gm)].map(([, name = '']) => name)
-  expect(listed.toSorted()).toEqual(Object.keys(mayImport).sort())
-  for (const [index, name] of listed.entries())
-    expect(listed.slice(0, index), name).toEqual(expect.arrayContaining([...(mayImport[name] ?? [])]))
+  const listed = [...page.matchAll(/^\| `(\w+(?:\/\w+)?)` \|/gm)].map(([, name = '']) => name)
+  expect(listed).toEqual(MODULES)
 })
 
-test('a module imports only the modules that it may', () => {
-  const wrong = local.filter(({ file, to }) => {
-    const [from, target] = [moduleOf(file), moduleOf(to)]
-    if (from === target) return false
-    return !(mayImport[from] ?? []).includes(target)
-  })
+test('a module imports only modules that come before it', () => {
+  const rankOf = (path: string) => MODULES.indexOf(moduleOf(path))
+  const wrong = local.filter(({ file, to }) => !file.endsWith('.test.ts') && rankOf(to) > rankOf(file))
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
-})
-
-test('no module imports the agent; only the command line starts it', () => {
-  const importers = local.filter(({ to }) => moduleOf(to) === 'agent').map(({ file }) => moduleOf(file))
-  expect(new Set(importers)).toEqual(new Set(['agent', 'cli']))
 })
 
 test('no file imports itself through other files, not even for types', () => {
@@ -342,8 +181,8 @@ test('no file imports itself through other files, not even for types', () => {
 // deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
   const isEntrance = (to: string) =>
-    /^\w+\/(index|sentences|(\w+\/)?schema)\.ts$/.test(to) ||
-    ['config/settings.ts', 'api/server.ts', 'deploy/client.ts'].includes(to)
+    /^(index|sentences|(\w+\/)?schema)\.ts$/.test(split(to).inside) ||
+    ['config/settings.ts', 'cluster/api/server.ts', 'replicas/deploy/client.ts'].includes(to)
   const wrong = local.filter(
     ({ file, to }) => !file.endsWith('.test.ts') && moduleOf(file) !== moduleOf(to) && !isEntrance(to),
   )
@@ -351,8 +190,8 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
   const rest = wrong.filter(
     ({ file, to }) =>
       !(
-        moduleOf(file) === 'dashboard' &&
-        /^(api\/(summary|raw-request|scale-text)|base\/format)\.ts$/.test(to)
+        moduleOf(file) === 'operator/dashboard' &&
+        /^(cluster\/api\/(summary|raw-request|scale-text)|base\/tools\/format)\.ts$/.test(to)
       ),
   )
   expect(rest.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
@@ -366,7 +205,7 @@ test('only cluster/tags knows how the tags of pools and the role of balancers ar
       readsTag.test(readFileSync(join(src, name), 'utf8')),
   )
   expect(readers).toEqual([])
-  expect(importsOf(join(src, TAGS))).toEqual([])
+  expect(TAGS.flatMap(path => importsOf(join(src, path)))).toEqual([])
 })
 
 test('the product loads test tools only when one of their commands is called', () => {
@@ -398,16 +237,14 @@ test('the folders of the test tools import in one direction', () => {
 })
 
 /** The folder of a file in a module: `drivers` for `serf/drivers/serf.ts`, and `.` for files beside `index.ts`. */
-const folderOf = (path: string) => (path.split('/').length > 2 ? (path.split('/')[1] as string) : '.')
+const folderOf = (path: string) => /^([^/]+)\//.exec(split(path).inside)?.[1] ?? '.'
+const foldersOf = (path: string) => order[basename(moduleOf(path))] ?? ['.']
 const isExempt = (path: string) =>
-  /\.test\.ts$|^\w+\/index\.tsx?$|^(agent\/start|api\/server)\.ts$/.test(path)
+  /\.test\.ts$|^index\.tsx?$/.test(split(path).inside) ||
+  ['agent/start.ts', 'cluster/api/server.ts'].includes(path)
 
 test('every folder of a module has its place in the order', () => {
-  const used = files.filter(name => name.includes('/') && !isExempt(name))
-  const places = new Set(used.map(name => `${moduleOf(name)}/${folderOf(name)}`))
-  const missing = [...places].filter(
-    place => !(order[moduleOf(place)] ?? ['.']).includes(place.split('/')[1] as string),
-  )
+  const missing = files.filter(name => !isExempt(name) && !foldersOf(name).includes(folderOf(name)))
   expect(missing).toEqual([])
 })
 
@@ -415,7 +252,7 @@ test('a folder of a module imports only folders that come before it in the order
   const wrong = local.flatMap(({ file, to }) => {
     const [name, from] = [moduleOf(file), file.replace(/^src\//, '')]
     if (name !== moduleOf(to) || isExempt(from) || isExempt(to)) return []
-    const folders = order[name] ?? ['.']
+    const folders = foldersOf(from)
     return folders.indexOf(folderOf(to)) > folders.indexOf(folderOf(from))
       ? [`${from} imports ${to}`]
       : []
@@ -432,7 +269,7 @@ test('the world is touched in drivers, base and cli only', () => {
   const outside = [
     ...files,
     ...simulator.filter(name => !name.startsWith('command/')).map(name => `../lab/simulator/${name}`),
-  ].filter(name => /\.tsx?$/.test(name) && !/^(base|cli)\/|\/drivers\/|\.test\.ts$/.test(name))
+  ].filter(name => /\.tsx?$/.test(name) && !/^(base\/tools|cli)\/|\/drivers\/|\.test\.ts$/.test(name))
   const modules = outside
     .flatMap(name => importsOf(join(src, name)))
     .filter(({ target }) => worldModules.test(target))

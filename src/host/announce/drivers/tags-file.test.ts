@@ -2,7 +2,7 @@ import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { encodeTagsFile, TagsFile } from '../../host/announce/drivers/tags-file.ts'
+import { encodeTagsFile, TagsFile } from './tags-file.ts'
 
 test("the tags file has the same format as Serf's", () => {
   expect(encodeTagsFile({ role: 'web', a: '<b> & c' })).toBe(
