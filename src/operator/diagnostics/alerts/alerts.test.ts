@@ -739,7 +739,7 @@ test('a pool counts servers whose service is not ready', () => {
 
 test('a setting that the template lacks is reported, but is not an error', () => {
   const facts = withFacts(balancer({ missingSettings: [{ setting: 'check', servers: ['web/a'] }] }))
-  expect(codesOf(alertsOf(facts))).toEqual(['missing-setting alert'])
+  expect(codesOf(alertsOf(facts))).toEqual(['missing-setting warning'])
   expect(sentenceOf(alertsOf(facts)[0] as Alert)).toMatch(/^check is missing for web\/a: /)
 })
 
@@ -782,7 +782,7 @@ test('the worst alert of a node comes first, and an unknown name has no alerts',
     ...raised(BACK),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'rolled-back alert'])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'rolled-back warning'])
   expect(alertsOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 
