@@ -226,7 +226,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     ),
   ).toBe(1)
   expect(await says(lb, 'm14', /^m14 is alive .*serves no pool: it has no tag for a pool$/)).toBe(0)
-  expect(await says(lb, 'm17', /^m17 is not in pool web: its member withdrew it \d+ [sm] ago$/)).toBe(1)
+  expect(await says(lb, 'm17', /^m17 is not in pool web: its member withdrew it \d+ [sm] ago$/)).toBe(0)
 
   await eventually(
     () => muster(lb, 'drain', 'm20', '--reason', 'new disk'),
@@ -400,13 +400,13 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     ),
   ).toBe(1)
   await tier.signal(await pidOf('a10'), 'KILL')
-  expect(
-    await says(
-      lb,
-      'a10',
-      /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: killed by SIGKILL, 1 restart so far$/,
-    ),
-  ).toBe(0)
+  const restarted =
+    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: killed by SIGKILL, 1 restart so far$/
+  // A crash stays an error until the new process has run for some seconds.
+  await eventually(
+    () => says(lb, 'a10', restarted),
+    exit => exit === 0,
+  )
   expect(
     await says(
       a['a10'] as TierAgent,
@@ -457,10 +457,20 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   expect(new Set(await slow)).toEqual(new Set(['at last']))
 })
 
+/** Has each setting whose lack is an alert. */
+function soundTemplate(tier: Tier, line: string): string {
+  const settings = [
+    'option redispatch 1',
+    'retry-on conn-failure empty-response',
+    'option idle-close-on-response',
+  ]
+  return siteTemplate(tier, line).replace('defaults\n', `defaults\n  ${settings.join('\n  ')}\n`)
+}
+
 test.concurrent('muster why explains trouble with the template, configuration, HAProxy or disk of a balancer that still serves', async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, 'site.hbs')
-  writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))
+  writeFileSync(path, soundTemplate(tier, 'balance roundrobin'))
   const state = join(tier.directory, 'lb/s')
   mkdirSync(state, { recursive: true })
   await onHost(tier, `mount -t tmpfs -o size=512k tmpfs ${state}`) // seen by this tier alone, and gone with it
@@ -476,14 +486,14 @@ test.concurrent('muster why explains trouble with the template, configuration, H
     ),
   ).toBe(0)
 
-  writeFileSync(path, siteTemplate(tier, '{{#each}'))
+  writeFileSync(path, soundTemplate(tier, '{{#each}'))
   expect((await muster(lb, 'apply')).exit).not.toBe(0)
   expect(
     await says(lb, undefined, /^the template is invalid; the previous one stays in force: .*site\.hbs/),
   ).toBe(1)
-  writeFileSync(path, siteTemplate(tier, 'balance {{nobody}}'))
+  writeFileSync(path, soundTemplate(tier, 'balance {{nobody}}'))
   expect(await says(lb, undefined, /^the template is invalid.*nobody/)).toBe(1)
-  writeFileSync(path, siteTemplate(tier, 'balance nonsense'))
+  writeFileSync(path, soundTemplate(tier, 'balance nonsense'))
   expect((await muster(lb, 'apply')).exit).not.toBe(0)
   expect(
     await says(
@@ -492,7 +502,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
       /^HAProxy refuses the newest configuration; the previous one stays in force: .*balance only supports/,
     ),
   ).toBe(1)
-  writeFileSync(path, siteTemplate(tier, 'balance leastconn'))
+  writeFileSync(path, soundTemplate(tier, 'balance leastconn'))
   expect((await muster(lb, 'apply')).exit).toBe(0)
   expect(await ask(tier.site)).toMatch(/status 200|fine/)
   expect((await muster(lb, 'rollback')).exit).toBe(0)
