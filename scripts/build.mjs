@@ -146,7 +146,7 @@ if (process.argv.includes('--types')) {
     '--emitDeclarationOnly',
     '--declaration',
     '--rootDir',
-    'src',
+    'src/operator',
     '--outDir',
     fresh,
   ]
