@@ -93,6 +93,7 @@ async function deploy(web: string, lb: string): Promise<void> {
   const { id } = await ask(web, 'POST /v1/deploy', { id: 'own', service })
   const progress = () => ask(web, 'GET /v1/deploy', { service, after: 0 })
   await eventually(progress, ({ events }) => events.some(({ code }) => code === 'host-watched'))
+  await ask(web, 'GET /v1/facts', { probe: true })
   await ask(web, 'POST /v1/deploy-interrupt', { id })
   await eventually(progress, ({ end }) => end !== undefined)
 }
@@ -117,6 +118,9 @@ async function drain(lb: string): Promise<void> {
   await ask(lb, 'POST /v1/state', { body: { digest: '', entries: [] } })
   await ask(lb, 'GET /v1/report')
   await ask(lb, 'GET /v1/why', { what: server })
+  await ask(lb, 'GET /v1/summary')
+  await ask(lb, 'GET /v1/view', {})
+  await ask(lb, 'GET /v1/facts', { what: server, probe: true })
   await ask(lb, 'DELETE /v1/drain', { server })
   await ask(lb, 'POST /v1/leave-check', { force: true, reason: 'new disk' })
 }

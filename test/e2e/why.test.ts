@@ -518,19 +518,20 @@ test.concurrent('muster why explains trouble with the template, configuration, H
 
   await onHost(tier, `cat /dev/zero > ${state}/full; true`)
   const socket = join(lb.directory, 'a.sock')
-  const cannotWrite = /^the journal of lb cannot be written: .*ENOSPC/
+  const codesNow = async () => {
+    const { answer, also } = await apiRequest(socket, 'GET /v1/why', {})
+    return [answer, ...also].map(({ code }) => code)
+  }
   await eventually(
     async () => {
       await apiRequest(socket, 'POST /v1/apply') // each is on record, until the last block of the disk is full
-      return apiRequest(socket, 'GET /v1/why', {})
+      return codesNow()
     },
-    ({ answer }) => cannotWrite.test(answer.sentence),
+    codes => codes.includes('journal'),
   )
-  expect(await says(lb, undefined, cannotWrite)).toBe(1)
   await plain(tier, 'm2', 12)
-  expect(
-    await says(lb, undefined, /^HAProxy keeps running, but this node cannot write files: .*ENOSPC/),
-  ).toBe(1)
+  await eventually(codesNow, codes => codes.includes('disk'))
+  expect(await says(lb, undefined, /ENOSPC|^the disk of \S+ is full/)).toBe(1)
   await onHost(tier, `rm ${state}/full`)
 
   const pid = (await lb.status()).balancer?.haproxy.pid as number
