@@ -4,6 +4,7 @@
  */
 export { checkAnswer } from './check-answer.ts'
 export { StateEntry as StateEntrySchema } from './answers/state.ts'
+export { HostFacts as HostFactsSchema } from './answers/facts.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {

@@ -1,5 +1,6 @@
 /** Answers `GET /v1/facts`, with which another agent asks for the facts of this host. */
 import type { Handlers, SharedAlert } from '../../../cluster/api/index.ts'
+import { HostFactsSchema } from '../../../cluster/api/server.ts'
 import { fromRaised } from '../alerts/alert.ts'
 import { isWell } from '../alerts/facts.ts'
 import { toShared } from '../alerts/groups.ts'
@@ -28,7 +29,8 @@ export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
         if (mayProbe) probing--
       },
     )
-    return {
+    // Parsing drops the fields that only this agent needs.
+    return HostFactsSchema.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
         ...service,
         lines: undefined,
@@ -38,7 +40,7 @@ export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
       environments: environmentsOf(sources).slice(0, LISTED_MAX.services),
       sinks: sources.ownSinks(),
       alerts: sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : [],
-    }
+    })
   }
 }
 
