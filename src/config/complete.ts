@@ -5,7 +5,7 @@ import {
   poolsIn,
   poolTag,
   scaledServicesIn,
-  shareTag,
+  localReplicasTag,
   withBalancerRole,
 } from '../cluster/tags/tags.ts'
 import { readEnvFiles, replicasOf, type ServiceSpec } from '../host/supervisor/index.ts'
@@ -211,7 +211,7 @@ function tagsOf(
     )
   for (const key of poolsIn(node.tags).map(poolTag))
     report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
-  for (const key of scaledServicesIn(node.tags).map(shareTag))
+  for (const key of scaledServicesIn(node.tags).map(localReplicasTag))
     report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.scale`)
   const usesTagsFile = tags_file !== undefined && engine === 'muster'
   const tags = usesTagsFile ? readTagsFile(tags_file, world, report) : node.tags

@@ -15,7 +15,7 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 import { ScaleTier } from '../../lab/harness/scale-tier.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import { sharesIn } from '../../src/cluster/tags/index.ts'
+import { localReplicasIn } from '../../src/cluster/tags/index.ts'
 import { wantedOn } from '../support/wanted.ts'
 
 /** Starts the host `web-N`, whose service `web` has these settings. */
@@ -183,7 +183,8 @@ describe('with scale', { tags: 'long' }, () => {
       await tier.ask(second, 'apply').catch(() => undefined)
       await eventually(
         () => apiRequest(balancer.socket, 'GET /v1/members'),
-        ({ members }) => members.some(({ tags }) => sharesIn(tags).get('web')?.obstacle === obstacle),
+        ({ members }) =>
+          members.some(({ tags }) => localReplicasIn(tags).get('web')?.obstacle === obstacle),
       )
     }
     await tier.ask(balancer, 'drain', '--undo', second.name)

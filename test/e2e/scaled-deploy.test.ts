@@ -386,7 +386,7 @@ test('plan and apply tell the truth about a new, a changed and a removed service
   edit(idle, () => ({ worker: { command: 'sleep 600', scale: 2 } }))
   const output = await tier.ask(idle, 'apply')
   expect(output).toContain('web: removed; no replica runs here')
-  expect(output).toMatch(/worker: new; this host takes its share[^]*worker: ready/)
+  expect(output).toMatch(/worker: new; this host runs some of the replicas[^]*worker: ready/)
   const workers = await pidsOn(idle)
   expect(workers).toHaveLength(2)
   expect(await tier.ask(idle, 'restart', 'worker')).not.toContain('stops first')

@@ -121,7 +121,7 @@ const everyLocal = files
   .filter(found => found.target.startsWith('.'))
   .map(found => ({ ...found, to: relative(src, resolve(root, dirname(found.file), found.target)) }))
 /** These files say what tags mean. They import nothing, so short commands and pure modules can use them. */
-const TAGS = ['cluster/tags/tags.ts', 'cluster/tags/share.ts']
+const TAGS = ['cluster/tags/tags.ts', 'cluster/tags/local-replicas.ts']
 const local = everyLocal.filter(({ to }) => !to.startsWith('../') && !TAGS.includes(to))
 
 /** Splits `gossip/serf/core/core.ts` into `gossip/serf` and `core/core.ts`. */

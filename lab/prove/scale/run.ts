@@ -17,10 +17,10 @@ import { hasOwnNetwork, runInOwnNetwork } from '../own-network.ts'
 import { type ActWatched, objectionsTo, sentenceOf } from './sentences.ts'
 import { type Promised, watch } from './watch.ts'
 
-/** Longer than the 5 s without news after which hosts even out their shares. */
+/** Longer than the 5 s without news after which hosts even out their replicas. */
 const STEADY_MS = 7000
 const QUICK_STEADY_MS = 2000
-/** A host that has failed several times may get its share only after 2 minutes. */
+/** A host that has failed several times may get its replicas only after 2 minutes. */
 const ACT_MS_MAX = 180_000
 /** All hosts share one machine. While containers start there, a healthy server can miss the default of 500 ms. */
 const CHECK = { http: '/', timeout: '2s' }

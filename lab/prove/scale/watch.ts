@@ -159,23 +159,23 @@ function hasEnough(
 /** Says what is not as it must be in the end. Undefined: all is right. */
 function problemOf(tier: ScaleTier, promised: Promised, traffic: Traffic): string | undefined {
   const { number, serving, drained } = promised
-  const shares = serving.map(host => tier.replicasOn(host))
-  const sharesText = serving.map((host, index) => `${shares[index]} on ${host.name}`).join(', ')
+  const counts = serving.map(host => tier.replicasOn(host))
+  const countsText = serving.map((host, index) => `${counts[index]} on ${host.name}`).join(', ')
   const busy = drained.find(host => tier.replicasOn(host) > 0)
   if (busy !== undefined) return `${busy.name} is drained, but still runs replicas`
   const hung = serving.find(host => tier.hasHungReplica(host))
   if (hung !== undefined) return `the hung replica on ${hung.name} still runs`
-  if (sumOf(shares) !== number) return `${sumOf(shares)} replicas run: ${sharesText}`
+  if (sumOf(counts) !== number) return `${sumOf(counts)} replicas run: ${countsText}`
   for (const [{ name }, addresses] of traffic) {
     if (addresses === undefined) return `HAProxy on ${name} does not answer`
     const areTheSame = serving.every(
-      (host, index) => serversOf(tier, host, addresses) === shares[index],
+      (host, index) => serversOf(tier, host, addresses) === counts[index],
     )
     if (addresses.length !== number || !areTheSame)
-      return `${name} has in traffic: ${addresses.join(', ') || 'nothing'}; replicas run: ${sharesText}`
+      return `${name} has in traffic: ${addresses.join(', ') || 'nothing'}; replicas run: ${countsText}`
   }
-  return Math.max(...shares) - Math.min(...shares) > 1
-    ? `the shares are uneven: ${sharesText}`
+  return Math.max(...counts) - Math.min(...counts) > 1
+    ? `the replicas are uneven: ${countsText}`
     : undefined
 }
 

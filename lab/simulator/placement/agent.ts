@@ -2,8 +2,8 @@ import type { Timer } from '../../../src/base/tools/index.ts'
 import {
   balancerViewIn,
   downTags,
-  shareTags,
-  sharesIn,
+  localReplicasTags,
+  localReplicasIn,
   wantedTags,
 } from '../../../src/cluster/tags/index.ts'
 import {
@@ -13,7 +13,11 @@ import {
   readSavedPlacement,
   type World,
 } from '../../../src/replicas/placement/index.ts'
-import { emptyShare, type Peer, type Share } from '../../../src/cluster/tags/share.ts'
+import {
+  emptyLocalReplicas,
+  type Peer,
+  type LocalReplicas,
+} from '../../../src/cluster/tags/local-replicas.ts'
 import { BALANCER_ROLE } from '../../../src/cluster/tags/tags.ts'
 import type { Tags } from '../../../src/gossip/serf/index.ts'
 import type { SimulatedMember } from '../simulated-member.ts'
@@ -30,7 +34,7 @@ const SLEEP_MS = 3_000
 
 /** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */
 export class Agent {
-  shares: ReadonlyMap<string, Share> = new Map()
+  locals: ReadonlyMap<string, LocalReplicas> = new Map()
   readonly #fleet: FleetPart
   readonly #machine: MachinePart
   readonly #member: SimulatedMember
@@ -115,7 +119,7 @@ export class Agent {
     let decision = this.#placement.decide(this.#observe(), clock.nowMs())
     while (decision.effects.map(effect => this.#perform(effect)).includes(true))
       decision = this.#placement.decide(this.#observe(), clock.nowMs())
-    this.shares = decision.shares
+    this.locals = decision.locals
     this.#announce()
     this.#machine.save(this.#placement)
     this.#timer?.cancel()
@@ -185,33 +189,33 @@ export class Agent {
   #ask(id: number, service: string, host: string): void {
     const { ring, clock, config } = this.#fleet
     const asked = this.#fleet.machine(host)
-    const take = (share: Share | undefined) => {
-      if (this.#isStopped || share === undefined) return
-      this.#placement.answered(id, host, share, clock.nowMs())
+    const take = (local: LocalReplicas | undefined) => {
+      if (this.#isStopped || local === undefined) return
+      this.#placement.answered(id, host, local, clock.nowMs())
       this.wake()
     }
     if (config.trustsGossip) {
-      const share = this.#peers.get(host)?.shares.get(service)
-      return this.#after(0, () => take(share && { ...share, marked: 0 }))
+      const local = this.#peers.get(host)?.locals.get(service)
+      return this.#after(0, () => take(local && { ...local, marked: 0 }))
     }
     const answer = () => {
-      const share = asked.agent?.answer(service)
-      ring.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(share)))
+      const local = asked.agent?.answer(service)
+      ring.network.packet(host, this.#machine.name, () => this.#machine.run(() => take(local)))
     }
     ring.network.packet(this.#machine.name, host, () => asked.run(answer))
   }
 
-  answer(service: string): Share | undefined {
+  answer(service: string): LocalReplicas | undefined {
     if (this.#isWoken) this.#pass()
-    const share = this.shares.get(service) ?? emptyShare()
-    return sharesIn(shareTags(service, share)).get(service)
+    const local = this.locals.get(service) ?? emptyLocalReplicas()
+    return localReplicasIn(localReplicasTags(service, local)).get(service)
   }
 
   #announce(): void {
     const tags: Tags = Object.assign(
       {},
       this.#balancerTags,
-      ...[...this.shares].map(([name, share]) => shareTags(name, share)),
+      ...[...this.locals].map(([name, local]) => localReplicasTags(name, local)),
     )
     const json = JSON.stringify(tags)
     if (json === this.#tagsJson) return

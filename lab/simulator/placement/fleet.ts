@@ -1,7 +1,7 @@
 import { assert, type Random } from '../../../src/base/tools/index.ts'
 import { peerOf } from '../../../src/cluster/tags/index.ts'
 import type { Effect } from '../../../src/replicas/placement/index.ts'
-import type { Peer } from '../../../src/cluster/tags/share.ts'
+import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import { SimulatedRing } from '../simulated-ring.ts'
 import { sum } from '../statistics.ts'
@@ -112,7 +112,7 @@ export class Fleet implements FleetPart {
     this.#losses = this.#losses.filter(({ atMs }) => atMs > this.clock.nowMs() - UNKNOWN_LOSS_MS)
     const service = this.config.services.find(candidate => candidate.name === name)
     assert(service !== undefined, `${name} is a service`)
-    const number = Math.min(this.numberOf(service), machine.agent?.shares.get(name)?.number ?? Infinity)
+    const number = Math.min(this.numberOf(service), machine.agent?.locals.get(name)?.number ?? Infinity)
     const left = this.serving(name)
     if (left + this.#losses.filter(loss => loss.service === name).length >= number) return
     this.noteViolation(`a drain on ${machine.name} left ${left} of ${number} replicas of ${name}`)

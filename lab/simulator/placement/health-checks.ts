@@ -1,4 +1,4 @@
-import type { Peer } from '../../../src/cluster/tags/share.ts'
+import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { FleetPart } from './parts.ts'
 
 /** HAProxy's checks take this long to find a server down, and to find it up again. */
@@ -21,8 +21,8 @@ export class HealthChecks {
     const { clock, ring, config } = this.#fleet
     const pooled = config.services.filter(service => service.pool !== undefined)
     const down: string[] = []
-    for (const { name, status, shares } of peers) {
-      if (!pooled.some(service => (shares.get(service.name)?.serving ?? 0) > 0)) {
+    for (const { name, status, locals } of peers) {
+      if (!pooled.some(service => (locals.get(service.name)?.serving ?? 0) > 0)) {
         this.#hosts.delete(name)
         continue
       }

@@ -6,7 +6,7 @@ import type {
   Replica,
   SavedPlacement,
 } from '../../../src/replicas/placement/index.ts'
-import type { Peer, Share } from '../../../src/cluster/tags/share.ts'
+import type { Peer, LocalReplicas } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import type { SimulatedRing } from '../simulated-ring.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
@@ -70,9 +70,9 @@ export interface MachinePart {
   }
   readonly agent:
     | {
-        readonly shares: ReadonlyMap<string, Share>
+        readonly locals: ReadonlyMap<string, LocalReplicas>
         wake(): void
-        answer(service: string): Share | undefined
+        answer(service: string): LocalReplicas | undefined
       }
     | undefined
   run(action: () => void): void

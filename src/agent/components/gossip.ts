@@ -13,7 +13,7 @@ import type { JournalWriter } from '../journal/journal-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { shareState } from './state.ts'
-import { announceFirstShares } from '../../replicas/scheduler/index.ts'
+import { announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 
 /** A node that has just begun to gossip. */
 export interface NewNode extends NodeContext {
@@ -34,7 +34,7 @@ export function createTags({ config, log }: HostContext, supervisor: Supervisor)
     isMainOfContainer: isMainOfContainer(),
     feedsTraefik: config.api.traefik !== undefined,
   })
-  announceFirstShares(supervisor, tags)
+  announceFirstReplicas(supervisor, tags)
   return tags
 }
 

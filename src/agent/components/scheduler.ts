@@ -11,7 +11,7 @@ import { readMemory } from '../drivers/usage.ts'
 import { HostMeter } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Runs this host's share of the replicas of the services with `scale`, and replaces instances that hang or fail. */
+/** Runs the local replicas of the services with `scale`, and replaces instances that hang or fail. */
 export async function scheduleReplicas(node: NewNode, overrides: Overrides): Promise<Scheduler> {
   const { config, clock, supervisor, scope, components } = node
   const { state_dir: stateDir, cluster } = config

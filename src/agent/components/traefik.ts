@@ -1,5 +1,5 @@
 import { componentLog } from '../../base/tools/index.ts'
-import { sharesIn } from '../../cluster/tags/index.ts'
+import { localReplicasIn } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
 import { appliesTo, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
@@ -28,7 +28,7 @@ export async function feedTraefik(node: NodeContext): Promise<void> {
   }
   const isReplica = ({ host, pool }: WantedServer) => {
     const tags = serf.members().find(({ name }) => name === host)?.tags ?? {}
-    return [...sharesIn(tags).values()].some(share => share.pool === pool)
+    return [...localReplicasIn(tags).values()].some(local => local.pool === pool)
   }
   const TraefikFeed = await loadTraefikFeed()
   const joinsOthers = cluster.join.length > 0 || cluster.discover !== undefined

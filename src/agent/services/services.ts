@@ -180,7 +180,7 @@ export class HostServices {
       const isIdle = before?.scale !== undefined && supervisor.replicasOf(name).length === 0
       if (spec === undefined) return `${name}: ${removalText(name, before, next, isIdle)}`
       if (change === 'new')
-        return `${name}: new${spec.scale ? '; this host takes its share of the replicas' : ''}`
+        return `${name}: new${spec.scale ? '; this host runs some of the replicas' : ''}`
       const files = before === undefined ? [] : envFileChanges(before, spec)
       const cause = files.join(' and ') || 'its configuration has changed'
       if (isIdle && spec.scale)

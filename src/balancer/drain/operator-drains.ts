@@ -17,7 +17,7 @@ import {
   namedServers,
   otherBalancers,
   poolsIn,
-  sharesIn,
+  localReplicasIn,
 } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
@@ -260,8 +260,10 @@ export class OperatorDrains {
       poolsIn(tags).some(name => pool === undefined || name === pool)
     const members = this.#deps.serf.members()
     // A host with `scale` can have no replica now, or only workers.
-    const shares = [...sharesIn(members.find(({ name }) => name === server)?.tags ?? {}).values()]
-    if (shares.some(share => (pool ?? share.pool) === share.pool)) return
+    const locals = [
+      ...localReplicasIn(members.find(({ name }) => name === server)?.tags ?? {}).values(),
+    ]
+    if (locals.some(local => (pool ?? local.pool) === local.pool)) return
     if (
       members.some(member => member.name === server && member.status === 'failed' && isInPool(member))
     )

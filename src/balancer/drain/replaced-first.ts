@@ -1,5 +1,5 @@
 /** A host with `scale` is emptied: other hosts start its replicas, and only then it drains its own. */
-import { sharesIn } from '../../cluster/tags/index.ts'
+import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { DrainTarget } from './drains.ts'
 import { sumOf } from '../../base/tools/index.ts'
@@ -19,19 +19,19 @@ export function remainingReplicas(
   members: readonly SerfMember[],
 ): RemainingReplicas[] {
   const alive = members.filter(({ status }) => status === 'alive')
-  const shares = [...sharesIn(alive.find(({ name }) => name === server)?.tags ?? {})]
-  return shares
-    .filter(([, share]) => (pool ?? share.pool) === share.pool && share.serving + share.starting > 0)
-    .map(([service, share]) => {
+  const locals = [...localReplicasIn(alive.find(({ name }) => name === server)?.tags ?? {})]
+  return locals
+    .filter(([, local]) => (pool ?? local.pool) === local.pool && local.serving + local.starting > 0)
+    .map(([service, local]) => {
       const others = alive.flatMap(({ name, tags }) =>
-        name === server ? [] : (sharesIn(tags).get(service) ?? []),
+        name === server ? [] : (localReplicasIn(tags).get(service) ?? []),
       )
       const staying = others.filter(({ isEmptied }) => !isEmptied)
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
       // A host that has just started does not know its room yet.
       const hasRoom = staying.some(({ room, obstacle }) => room > 0 || obstacle === undefined)
-      const count = share.serving + share.starting
-      return { service, pool: share.pool, count, hasOtherPlace: hasRoom || replicas >= share.number }
+      const count = local.serving + local.starting
+      return { service, pool: local.pool, count, hasOtherPlace: hasRoom || replicas >= local.number }
     })
 }
 
@@ -41,9 +41,9 @@ export function stoppingReplicas(
   members: readonly SerfMember[],
 ): number {
   const host = members.find(({ name, status }) => name === server && status === 'alive')
-  const shares = [...sharesIn(host?.tags ?? {}).values()]
+  const locals = [...localReplicasIn(host?.tags ?? {}).values()]
   return sumOf(
-    shares.filter(share => (pool ?? share.pool) === share.pool),
+    locals.filter(local => (pool ?? local.pool) === local.pool),
     'stopping',
   )
 }

@@ -1,16 +1,16 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
-import { emptyShare, OBSTACLES, type Share } from './share.ts'
+import { emptyLocalReplicas, OBSTACLES, type LocalReplicas } from './local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
-import { concurrenciesIn, sharesIn, shareTags } from './scale.ts'
+import { concurrenciesIn, localReplicasIn, localReplicasTags } from './scale.ts'
 import { poolTag } from './tags.ts'
 
 const inRing = fc.nat(REPLICAS_MAX)
 const onHost = fc.nat(HOST_REPLICAS_MAX)
 
-const anyShare = fc
-  .record<Share>({
+const anyLocalReplicas = fc
+  .record<LocalReplicas>({
     min: inRing,
     max: inRing,
     number: inRing,
@@ -31,24 +31,24 @@ const anyShare = fc
     isUnstable: fc.boolean(),
     vetoesMove: fc.boolean(),
   })
-  .map(share => ({ ...share, max: Math.max(share.min, share.max) }))
+  .map(local => ({ ...local, max: Math.max(local.min, local.max) }))
 
-test('every share is read from its tag as it was written', () => {
+test('local replicas are read from their tag as they were written', () => {
   fc.assert(
-    fc.property(anyShare, share => {
-      expect(sharesIn(shareTags('web', share)).get('web')).toEqual(share)
+    fc.property(anyLocalReplicas, local => {
+      expect(localReplicasIn(localReplicasTags('web', local)).get('web')).toEqual(local)
     }),
-    { examples: [[emptyShare()]] },
+    { examples: [[emptyLocalReplicas()]] },
   )
 })
 
 test('a host at rest has a short tag', () => {
-  const share = emptyShare({ min: 3, max: 12, number: 5, serving: 2, room: 1, pool: 'web' })
+  const local = emptyLocalReplicas({ min: 3, max: 12, number: 5, serving: 2, room: 1, pool: 'web' })
 
-  expect(shareTags('web', share)).toEqual({ 'scale.web': 'a3b12n5r2f1@' })
+  expect(localReplicasTags('web', local)).toEqual({ 'scale.web': 'a3b12n5r2f1@' })
 })
 
-test('a forged tag is left out, or gives a share within the limits', () => {
+test('a forged tag is left out, or gives local replicas within the limits', () => {
   const field = fc.tuple(
     fc.constantFrom(...'abnrscmfxzEOSUV-@'.split('')),
     fc.oneof(fc.nat(9), fc.nat(300), fc.maxSafeNat()),
@@ -57,13 +57,13 @@ test('a forged tag is left out, or gives a share within the limits', () => {
 
   fc.assert(
     fc.property(fc.array(field, { maxLength: 4 }), fields => {
-      const share = sharesIn({ 'scale.web': fields.flat().join('') }).get('web')
-      if (share === undefined) return
+      const local = localReplicasIn({ 'scale.web': fields.flat().join('') }).get('web')
+      if (local === undefined) return
       valid++
-      expect(Math.max(share.serving, share.starting, share.failed, share.marked)).toBeLessThanOrEqual(
+      expect(Math.max(local.serving, local.starting, local.failed, local.marked)).toBeLessThanOrEqual(
         HOST_REPLICAS_MAX,
       )
-      expect(Math.max(share.min, share.max, share.number)).toBeLessThanOrEqual(REPLICAS_MAX)
+      expect(Math.max(local.min, local.max, local.number)).toBeLessThanOrEqual(REPLICAS_MAX)
     }),
     { numRuns: 1_000 },
   )

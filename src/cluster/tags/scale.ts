@@ -1,7 +1,7 @@
 /** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
 import { createHash } from 'node:crypto'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
-import { type BalancerView, OBSTACLES, type Peer, type Share } from './share.ts'
+import { type BalancerView, OBSTACLES, type Peer, type LocalReplicas } from './local-replicas.ts'
 import {
   DOWN_TAG,
   isBalancer,
@@ -9,7 +9,7 @@ import {
   poolsIn,
   poolTag,
   scaledServicesIn,
-  shareTag,
+  localReplicasTag,
   type Tags,
   WANTED_TAG,
 } from './tags.ts'
@@ -44,30 +44,30 @@ const DOWN_HOSTS_MAX = 16
 const HASH_LENGTH = 3
 
 /** Returns a tag such as `scale.web=a3b12n5r2f1@`. The pool follows the `@`, unless it has the service's name. */
-export function shareTags(service: string, share: Share): Tags {
-  const numbers = keysOf(NUMBERS).map(key => (share[key] > 0 ? `${NUMBERS[key][0]}${share[key]}` : ''))
-  const flags = keysOf(FLAGS).map(key => (share[key] ? FLAGS[key] : ''))
-  const obstacle = share.obstacle === undefined ? '' : OBSTACLE + OBSTACLES.indexOf(share.obstacle)
-  const pool = share.pool === undefined ? '' : `@${share.pool === service ? '' : share.pool}`
-  return { [shareTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
+export function localReplicasTags(service: string, local: LocalReplicas): Tags {
+  const numbers = keysOf(NUMBERS).map(key => (local[key] > 0 ? `${NUMBERS[key][0]}${local[key]}` : ''))
+  const flags = keysOf(FLAGS).map(key => (local[key] ? FLAGS[key] : ''))
+  const obstacle = local.obstacle === undefined ? '' : OBSTACLE + OBSTACLES.indexOf(local.obstacle)
+  const pool = local.pool === undefined ? '' : `@${local.pool === service ? '' : local.pool}`
+  return { [localReplicasTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
 }
 
-/** Writes a share for the answer to a query. It has the form of its tag, with the pool's whole name. */
-export function shareText(share: Share): string {
-  return shareTags('', share)[shareTag('')] ?? ''
+/** Writes local replicas for the answer to a query. The text has the form of their tag, with the pool's whole name. */
+export function localReplicasText(local: LocalReplicas): string {
+  return localReplicasTags('', local)[localReplicasTag('')] ?? ''
 }
 
-/** Reads the result of `shareText`. @returns undefined if it is not valid */
-export function parseShare(text: string): Share | undefined {
-  return readShare('any', text)
+/** Reads the result of `localReplicasText`. @returns undefined if it is not valid */
+export function parseLocalReplicas(text: string): LocalReplicas | undefined {
+  return readLocalReplicas('any', text)
 }
 
-/** Returns a member's shares by the name of their service. Leaves out tags that are not valid. */
-export function sharesIn(tags: Tags): Map<string, Share> {
+/** Returns a member's local replicas by the name of their service. Leaves out tags that are not valid. */
+export function localReplicasIn(tags: Tags): Map<string, LocalReplicas> {
   return new Map(
     scaledServicesIn(tags).flatMap(service => {
-      const share = readShare(service, tags[shareTag(service)] ?? '')
-      return share === undefined ? [] : [[service, share] as const]
+      const local = readLocalReplicas(service, tags[localReplicasTag(service)] ?? '')
+      return local === undefined ? [] : [[service, local] as const]
     }),
   )
 }
@@ -78,7 +78,7 @@ export function sharesIn(tags: Tags): Map<string, Share> {
  */
 export function unreadyPoolsIn(tags: Tags): string[] {
   const isIdle = (pool: string) =>
-    [...sharesIn(tags).values()].some(share => share.pool === pool && share.starting === 0)
+    [...localReplicasIn(tags).values()].some(local => local.pool === pool && local.starting === 0)
   return poolsIn(tags).filter(pool => tags[poolTag(pool)] === '' && !isIdle(pool))
 }
 
@@ -89,11 +89,11 @@ export function unreadyPoolsIn(tags: Tags): string[] {
 export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
   const found = new Map<string, number>()
   for (const { tags } of members.filter(({ status }) => status === 'alive')) {
-    const shares = [...sharesIn(tags).values()]
+    const locals = [...localReplicasIn(tags).values()]
     for (const pool of poolsIn(tags)) {
       const declared = Math.max(
         0,
-        ...shares.map(share => (share.pool === pool ? share.concurrency : 0)),
+        ...locals.map(local => (local.pool === pool ? local.concurrency : 0)),
       )
       found.set(pool, Math.max(found.get(pool) ?? 0, declared || Number.POSITIVE_INFINITY))
     }
@@ -101,7 +101,7 @@ export function concurrenciesIn(members: readonly SerfMember[]): Map<string, num
   return new Map([...found].filter(([, concurrency]) => Number.isFinite(concurrency)))
 }
 
-function readShare(service: string, value: string): Share | undefined {
+function readLocalReplicas(service: string, value: string): LocalReplicas | undefined {
   const [, fields, ownPool] = /^((?:[A-Za-z]\d{0,10})+)(?:@(.*))?$/.exec(value) ?? []
   const pool = ownPool === '' ? service : ownPool
   if (fields === undefined || !isPoolName(service) || !isPoolName(pool ?? service)) return undefined
@@ -144,7 +144,7 @@ export function balancerViewIn(tags: Tags): BalancerView | undefined {
 }
 
 /**
- * Returns a member as placement sees it. A leaving member counts as alive: its shares say that it is emptied.
+ * Returns a member as placement sees it. A leaving member counts as alive: its tags say that it is emptied.
  * After a leave during a split, a member can seem to be leaving long after it has come back.
  */
 export function peerOf({ name, status, tags }: SerfMember): Peer {
@@ -152,7 +152,7 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
     name,
     status:
       status === 'leaving' ? 'alive' : status === 'alive' || status === 'failed' ? status : 'left',
-    shares: sharesIn(tags),
+    locals: localReplicasIn(tags),
     balancer: balancerViewIn(tags),
   }
 }

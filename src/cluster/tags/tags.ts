@@ -21,7 +21,7 @@ export const DOWN_TAG = 'muster.down'
 export const STATE_TAG = 'muster.state'
 
 const POOL_PREFIX = 'pool.'
-const SHARE_PREFIX = 'scale.'
+const SCALE_PREFIX = 'scale.'
 
 export function isBalancer(tags: Tags): boolean {
   return tags['role'] === BALANCER_ROLE
@@ -43,21 +43,21 @@ export function poolsIn(tags: Tags): string[] {
   return keys.map(key => key.slice(POOL_PREFIX.length))
 }
 
-/** Returns the key of the tag for a host's share of a service's replicas, such as `scale.web`. */
-export function shareTag(service: string): string {
-  return SHARE_PREFIX + service
+/** Returns the key of the tag for a host's local replicas of a service, such as `scale.web`. */
+export function localReplicasTag(service: string): string {
+  return SCALE_PREFIX + service
 }
 
 /** Returns the member's services that have `scale`. The names are not checked. */
 export function scaledServicesIn(tags: Tags): string[] {
-  const keys = Object.keys(tags).filter(key => key.startsWith(SHARE_PREFIX))
-  return keys.map(key => key.slice(SHARE_PREFIX.length))
+  const keys = Object.keys(tags).filter(key => key.startsWith(SCALE_PREFIX))
+  return keys.map(key => key.slice(SCALE_PREFIX.length))
 }
 
 /** Removes the tags by which hosts and balancers agree on replicas and on the shared state. They change at each step. */
 export function withoutScaleTags(tags: Tags): Tags {
   const isAboutScale = (key: string) =>
-    key.startsWith(SHARE_PREFIX) || [WANTED_TAG, DOWN_TAG, STATE_TAG].includes(key)
+    key.startsWith(SCALE_PREFIX) || [WANTED_TAG, DOWN_TAG, STATE_TAG].includes(key)
   return Object.fromEntries(Object.entries(tags).filter(([key]) => !isAboutScale(key)))
 }
 

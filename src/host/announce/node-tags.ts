@@ -22,7 +22,7 @@ import {
   isBalancer,
   poolTag,
   ROUTES_TAG,
-  shareTag,
+  localReplicasTag,
   type Tags,
   TRAEFIK_TAG,
 } from '../../cluster/tags/tags.ts'
@@ -237,7 +237,7 @@ export class NodeTags {
     return this.#doFitWith(tags, []) ? tags : needed
   }
 
-  /** The shares come first, because they are set first. Leaves out a part that does not fit, and logs that once. */
+  /** The local replicas come first, because they are set first. Leaves out a part that does not fit, and logs that once. */
   #withFittingScaleTags(): Tags {
     let tags: Tags = { ...this.#ownTags, ...(this.#deps.feedsTraefik && { [TRAEFIK_TAG]: '1' }) }
     for (const part of this.#scaleTags.values()) {
@@ -287,9 +287,9 @@ export class NodeTags {
 
 /** A pool with ranges has room for at least this many endpoints. */
 const RANGES_MIN = 8
-/** The length of `+20001!`, of a long share, and of what a balancer usually says about replicas. */
+/** The length of `+20001!`, of a long tag `scale.<name>`, and of what a balancer usually says about replicas. */
 const ENDPOINT_BYTES = 7
-const SHARE_BYTES = 40
+const LOCAL_REPLICAS_BYTES = 40
 const BALANCER_BYTES = 80
 
 /**
@@ -315,7 +315,7 @@ export function assertTagsFit(
   }
 }
 
-/** A service with `scale` counts with its share and two endpoints. */
+/** A service with `scale` counts with its tag `scale.<name>` and two endpoints. */
 function longestTags(
   ownTags: Tags,
   services: readonly ServiceSpec[],
@@ -326,15 +326,17 @@ function longestTags(
     endpoints.length > ENDPOINTS_WITHOUT_RANGES_MAX ? endpoints.slice(0, RANGES_MIN) : endpoints,
   )
   const longest = counted.map((endpoint): OwnEndpoint => ({ ...endpoint, state: 'draining' }))
-  const shares = services
+  const locals = services
     .filter(({ scale }) => scale !== undefined)
     .map(({ name, pool = '' }) => {
       const bytes =
-        SHARE_BYTES + (pool === name ? 0 : pool.length) + (pool === '' ? 0 : 2 * ENDPOINT_BYTES)
-      return [shareTag(name), '.'.repeat(bytes)] as const
+        LOCAL_REPLICAS_BYTES +
+        (pool === name ? 0 : pool.length) +
+        (pool === '' ? 0 : 2 * ENDPOINT_BYTES)
+      return [localReplicasTag(name), '.'.repeat(bytes)] as const
     })
   return withPools(
-    { ...ownTags, ...Object.fromEntries(shares) },
+    { ...ownTags, ...Object.fromEntries(locals) },
     [...pools.keys(), ...scaledPools(services)],
     longest,
   )

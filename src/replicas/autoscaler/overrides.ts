@@ -66,9 +66,9 @@ export class Overrides {
   #isScaledElsewhere(name: string): boolean {
     const { serf } = this.#deps
     const others = serf.members().filter(member => member.name !== serf.local().name)
-    return others.map(peerOf).some(({ shares, balancer }) => {
+    return others.map(peerOf).some(({ locals, balancer }) => {
       // A balancer wants replicas also for the pool of a service. That wish ends with the service's hosts.
-      return shares.has(name) || balancer?.wanted.has(name) === true
+      return locals.has(name) || balancer?.wanted.has(name) === true
     })
   }
 }

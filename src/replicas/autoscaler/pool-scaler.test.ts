@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { shareTags } from '../../cluster/tags/index.ts'
-import { emptyShare, type Share } from '../../cluster/tags/share.ts'
+import { localReplicasTags } from '../../cluster/tags/index.ts'
+import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { ReplicaUsage } from '../../cluster/api/index.ts'
 import { PoolScaler } from './pool-scaler.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
@@ -11,13 +11,13 @@ const USAGE: ReplicaUsage = { downAfterMs: 20_000, measured: 1, cpu: 0, cpuWait:
 
 function host(
   name: string,
-  share: Partial<Share> = {},
+  local: Partial<LocalReplicas> = {},
   service = 'web',
   status: 'alive' | 'failed' = 'alive',
 ) {
-  const tags = shareTags(
+  const tags = localReplicasTags(
     service,
-    emptyShare({ min: 1, max: 12, pool: 'web', serving: 1, room: 5, ...share }),
+    emptyLocalReplicas({ min: 1, max: 12, pool: 'web', serving: 1, room: 5, ...local }),
   )
   return { name, status, tags }
 }
@@ -73,7 +73,7 @@ test('the replicas of a silent host count like the others', () => {
 
 test('hosts count as busy only if each one with room is', () => {
   const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
-  const troublesWith = (third: Partial<Share>) => {
+  const troublesWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
     const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
     return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.troubles
@@ -99,8 +99,8 @@ test('a waiting request ends a sleep before the next second', () => {
 })
 
 test('requests wait while a replica of a pool with min: 0 starts, and not when a start has failed', () => {
-  const isStarting = (...shares: Partial<Share>[]) =>
-    scalerOf(shares.map((share, i) => host(`h${i}`, { min: 0, serving: 0, ...share }))).isStarting()
+  const isStarting = (...locals: Partial<LocalReplicas>[]) =>
+    scalerOf(locals.map((local, i) => host(`h${i}`, { min: 0, serving: 0, ...local }))).isStarting()
   expect(isStarting({ starting: 1 }, {})).toBe(true)
   expect(isStarting({}, {})).toBe(false)
   expect(isStarting({ failed: 1 }, { starting: 1 })).toBe(false)

@@ -1,6 +1,6 @@
 import type { ReplicaUsage, RequestOf } from '../../cluster/api/index.ts'
 import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
 import type { Demand } from './demand.ts'
 import type { Counts, OwnCounts } from './own-counts.ts'
@@ -53,12 +53,12 @@ export class PoolScaler {
    * three crashes, or after `ready.timeout`. A command or an engine does not tell, so it gets `scale.timeout`.
    */
   isStarting(): boolean {
-    const { min, settings, shares } = this.pool
+    const { min, settings, locals } = this.pool
     if (settings.scale !== null)
       return (
         this.#wokenAt !== undefined && (this.#seconds - this.#wokenAt) * 1_000 < settings.scale.timeout
       )
-    const all = [...shares.values()]
+    const all = [...locals.values()]
     return min === 0 && sumOf(all, 'starting') > 0 && sumOf(all, 'failed') === 0
   }
 
@@ -99,11 +99,11 @@ export class PoolScaler {
   }
 
   hearUsage(byHost: ReadonlyMap<string, ReplicaUsage>): void {
-    const { shares } = this.pool
+    const { locals } = this.pool
     for (const [host, usage] of byHost) this.#usages.set(host, { usage, at: this.#seconds })
     // While no host lives, the last settings stay.
     for (const host of this.#usages.keys())
-      if (shares.size > 0 && !shares.has(host)) this.#usages.delete(host)
+      if (locals.size > 0 && !locals.has(host)) this.#usages.delete(host)
   }
 
   /** Returns the question for the hosts, if it is time for one. */
@@ -126,7 +126,7 @@ export class PoolScaler {
     else if (this.#seconds - this.#askedAt >= ASK_SECONDS.busy) this.#isCrowded = false
     const fresh = [...this.#usages].filter(([, { at }]) => this.#seconds - at <= USAGE_SECONDS_MAX)
     const byHost = new Map(fresh.map(([host, { usage }]) => [host, usage]))
-    const { backlog, ...processors } = processorsOf(byHost, this.pool.shares)
+    const { backlog, ...processors } = processorsOf(byHost, this.pool.locals)
     const second = {
       ...counts,
       ...processors,
@@ -187,18 +187,18 @@ export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): bo
 /** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
 function processorsOf(
   byHost: ReadonlyMap<string, ReplicaUsage>,
-  shares: ReadonlyMap<string, Share>,
+  locals: ReadonlyMap<string, LocalReplicas>,
 ): Pick<Second, 'cpu' | 'cpuWait' | 'areHostsBusy'> & { readonly backlog: number } {
   const answers = [...byHost.values()]
   const [measured, backlog] = [sumOf(answers, 'measured'), sumOf(answers, 'backlog')]
   if (measured === 0) return { cpu: undefined, backlog }
-  const silent = [...shares].flatMap(([host, share]) => (byHost.has(host) ? [] : share))
+  const silent = [...locals].flatMap(([host, local]) => (byHost.has(host) ? [] : local))
   const factor = 1 + sumOf(silent, 'serving') / measured
   const isBusy = (host: string) => {
     const { measured = 0, cpuWait = 0 } = byHost.get(host) ?? {}
     return measured > 0 && cpuWait >= BUSY_WAIT_SHARE * measured
   }
-  const withRoom = [...shares].flatMap(([host, { room }]) => (room > 0 ? host : []))
+  const withRoom = [...locals].flatMap(([host, { room }]) => (room > 0 ? host : []))
   const areHostsBusy = withRoom.length > 0 && withRoom.every(isBusy)
   return {
     cpu: factor * sumOf(answers, 'cpu'),

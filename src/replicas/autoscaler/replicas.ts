@@ -1,7 +1,7 @@
 /** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
 import { count, ifKnown, say, sumOf } from '../../base/tools/index.ts'
 import { numberInForce } from '../placement/index.ts'
-import type { Peer, Share } from '../../cluster/tags/share.ts'
+import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Demand } from './demand.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
 
@@ -19,7 +19,7 @@ export interface Replicas {
   readonly starting: number
   /** The alive hosts of the service, by name. Empty if a command runs the replicas. */
   readonly hosts: readonly ReplicaHost[]
-  /** The hosts that have failed, with their last shares. */
+  /** The hosts that have failed, with the local replicas that they announced last. */
   readonly lostHosts: readonly ReplicaHost[]
   /** The node that says it has completed the last deploy. Undefined if no deploy is known. */
   readonly deployedBy?: string | undefined
@@ -27,7 +27,7 @@ export interface Replicas {
   readonly demand: Demand | undefined
 }
 
-export interface ReplicaHost extends Share {
+export interface ReplicaHost extends LocalReplicas {
   readonly name: string
   /** The words of the engine or of a replica that explain `obstacle`. */
   readonly detail?: string | undefined
@@ -45,7 +45,7 @@ export interface ReplicaSources {
 /** Lists the services and pools with `scale`, by name. */
 export function replicasIn(sources: ReplicaSources): Replicas[] {
   const members = sources.members.filter(({ status }) => status !== 'left').sort(byName)
-  const services = new Set(members.flatMap(({ shares }) => [...shares.keys()]))
+  const services = new Set(members.flatMap(({ locals }) => [...locals.keys()]))
   const pools = new Set(
     sources.demands.flatMap(({ pool, service }) => (service === undefined ? pool : [])),
   )
@@ -67,26 +67,26 @@ function ofService(name: string, sources: ReplicaSources): Replicas {
   const { members, detailOf } = sources
   const balancers = balancersOf(members)
   const hostsThatAre = (wanted: Peer['status']) =>
-    members.flatMap(({ name: host, status, shares }): ReplicaHost[] => {
-      const share = status === wanted ? shares.get(name) : undefined
-      if (share === undefined) return []
+    members.flatMap(({ name: host, status, locals }): ReplicaHost[] => {
+      const local = status === wanted ? locals.get(name) : undefined
+      if (local === undefined) return []
       // Balancers notice a lost host some seconds before gossip does.
       const isDown =
-        share.pool !== undefined && balancers.length > 0 && balancers.every(view => view.isDown(host))
+        local.pool !== undefined && balancers.length > 0 && balancers.every(view => view.isDown(host))
       return [
-        { ...share, name: host, serving: isDown ? 0 : share.serving, detail: detailOf(host, name) },
+        { ...local, name: host, serving: isDown ? 0 : local.serving, detail: detailOf(host, name) },
       ]
     })
   const [hosts, lostHosts] = [hostsThatAre('alive'), hostsThatAre('failed')]
-  const shares = hosts.length > 0 ? hosts : lostHosts
-  const pool = shares.find(share => share.pool !== undefined)?.pool
+  const locals = hosts.length > 0 ? hosts : lostHosts
+  const pool = locals.find(local => local.pool !== undefined)?.pool
   const override = sources.overrideOf(name)
   const known = {
     name,
     pool,
-    min: Math.max(...shares.map(({ min }) => min)),
-    max: Math.max(...shares.map(({ max }) => max)),
-    number: numberInForce({ override, shares, balancers }),
+    min: Math.max(...locals.map(({ min }) => min)),
+    max: Math.max(...locals.map(({ max }) => max)),
+    number: numberInForce({ override, locals, balancers }),
     demand: highestDemand(sources, pool),
   }
   const now = { serving: sumOf(hosts, 'serving'), starting: sumOf(hosts, 'starting'), hosts, lostHosts }

@@ -1,8 +1,8 @@
 /** Finds the pools that a balancer scales, from its settings and from the tags of the ring. */
 import { groupBy } from '../../base/tools/index.ts'
-import { sharesIn } from '../../cluster/tags/index.ts'
+import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { PoolSettings } from '../../balancer/haproxy/index.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { ScalingAlert } from './sentences.ts'
 
@@ -15,33 +15,33 @@ export interface ScaledPool {
   readonly service: string | undefined
   readonly min: number
   readonly max: number
-  /** The shares of the service, by host. */
-  readonly shares: ReadonlyMap<string, Share>
+  /** The local replicas of the service, by host. */
+  readonly locals: ReadonlyMap<string, LocalReplicas>
   readonly conflict: ScalingAlert | undefined
 }
 
-interface HostShare {
+interface HostService {
   readonly host: string
   readonly isAlive: boolean
   readonly service: string
-  readonly share: Share
+  readonly local: LocalReplicas
 }
 
 export function scaledPoolsOf(
   pools: Readonly<Record<string, ScaledSettings>>,
   members: readonly Pick<SerfMember, 'name' | 'status' | 'tags'>[],
 ): ScaledPool[] {
-  const shares = members
+  const locals = members
     .filter(({ status }) => status === 'alive' || status === 'failed')
     .flatMap(({ name: host, status, tags }) =>
-      [...sharesIn(tags)].map(([service, share]) => ({
+      [...localReplicasIn(tags)].map(([service, local]) => ({
         host,
         isAlive: status === 'alive',
         service,
-        share,
+        local,
       })),
     )
-  const byPool = groupBy(shares, ({ share }) => share.pool)
+  const byPool = groupBy(locals, ({ local }) => local.pool)
   return Object.entries(pools).flatMap(([name, settings]): ScaledPool | [] => {
     const services = [...groupBy(byPool.get(name) ?? [], ({ service }) => service)]
       .map(([service, all]) => serviceOf(service, all))
@@ -59,9 +59,9 @@ export function scaledPoolsOf(
       const { min, max } = settings.scale
       const conflict = conflictOf(
         undefined,
-        services.filter(({ shares }) => shares.size > 0),
+        services.filter(({ locals }) => locals.size > 0),
       )
-      return { name, settings, service: undefined, min, max, shares: new Map(), conflict }
+      return { name, settings, service: undefined, min, max, locals: new Map(), conflict }
     }
     const [first, ...others] = services.filter(({ min, max }) => min < max)
     if (first === undefined) return []
@@ -71,20 +71,20 @@ export function scaledPoolsOf(
       ...first,
       conflict: conflictOf(
         first.service,
-        others.filter(({ shares }) => shares.size > 0),
+        others.filter(({ locals }) => locals.size > 0),
       ),
     }
   })
 }
 
 /** Failed hosts give the limits only while no host is alive. So the number outlasts a broken network. */
-function serviceOf(service: string, all: readonly HostShare[]) {
+function serviceOf(service: string, all: readonly HostService[]) {
   const alive = all.filter(({ isAlive }) => isAlive)
-  const limits = (alive.length > 0 ? alive : all).map(({ share }) => share)
+  const limits = (alive.length > 0 ? alive : all).map(({ local }) => local)
   return {
     service,
     min: Math.max(...limits.map(({ min }) => min)),
     max: Math.max(...limits.map(({ max }) => max)),
-    shares: new Map(alive.map(({ host, share }) => [host, share])),
+    locals: new Map(alive.map(({ host, local }) => [host, local])),
   }
 }

@@ -120,9 +120,9 @@ export class Scaling {
     const self = this.#deps.serf.local().name
     const isForced = this.#isForced(pool)
     // A host that has just booted remembers an old number. That counts only if nobody knows better.
-    const settled = [...pool.shares].filter(([, { isSettling }]) => !isSettling)
-    const shares = settled.length > 0 ? settled : [...pool.shares]
-    const numbers = new Map(shares.map(([host, { number }]) => [host, isForced ? 0 : number]))
+    const settled = [...pool.locals].filter(([, { isSettling }]) => !isSettling)
+    const locals = settled.length > 0 ? settled : [...pool.locals]
+    const numbers = new Map(locals.map(([host, { number }]) => [host, isForced ? 0 : number]))
     for (const { name, status, tags } of members) {
       const wanted =
         status === 'alive' && name !== self ? balancerViewIn(tags)?.wanted.get(pool.name) : undefined

@@ -1,7 +1,7 @@
 import { type AgentStatus, NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
 import { joinNames } from '../../base/tools/index.ts'
-import { isBalancer, poolsIn, sharesIn } from '../../cluster/tags/index.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import { isBalancer, poolsIn, localReplicasIn } from '../../cluster/tags/index.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { spreadOf } from '../placement/index.ts'
 import { nextDeployNumber } from '../scheduler/index.ts'
 import type { Hosts, Member } from './hosts.ts'
@@ -53,7 +53,7 @@ const WATCH_MS = 10_000
 /**
  * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or a
  * plain Serf agent.
- * @throws the error of an agent that does not answer, and has a pool or a share of the service
+ * @throws the error of an agent that does not answer, and has a pool or the service's tag `scale.<name>`
  */
 export async function observeRing(
   hosts: Hosts,
@@ -66,7 +66,7 @@ export async function observeRing(
   const { answers, failures } = await hosts.askEach(names, 'GET /v1/status', {}, { signal })
   for (const { name, tags } of alive) {
     const failure = failures.get(name)
-    if (failure !== undefined && (poolsIn(tags).length > 0 || sharesIn(tags).has(service)))
+    if (failure !== undefined && (poolsIn(tags).length > 0 || localReplicasIn(tags).has(service)))
       throw failure
   }
   return { members, statuses: answers }
@@ -93,9 +93,9 @@ export function planDeploy(
       `no host has a service ${request.service}; services in the ring: ${known.length > 0 ? joinNames(known) : 'none'}`,
     )
   }
-  const shares = sharesOf(request.service, ring.members)
-  const first = lastCanaryHost(shares, complete) ?? spreadAmong(request.service, ring.members).receiver
-  const rank = (node: string) => (node === first ? -1 : rankOf(shares.get(node)))
+  const locals = localReplicasByHost(request.service, ring.members)
+  const first = lastCanaryHost(locals, complete) ?? spreadAmong(request.service, ring.members).receiver
+  const rank = (node: string) => (node === first ? -1 : rankOf(locals.get(node)))
   const hosts = sortedOnce(instances.map(({ node }) => node)).sort((a, b) => rank(a) - rank(b))
   const isScaled = (node: string) =>
     ring.statuses.get(node)?.templates?.some(({ name }) => name === request.service) === true
@@ -110,11 +110,11 @@ export function planDeploy(
     hasRelease: releaseHost !== undefined,
     hosts,
     scaledHosts: hosts.filter(isScaled),
-    number: nextDeployNumber([complete, ...[...shares.values()].map(({ took }) => took)], wallMs),
+    number: nextDeployNumber([complete, ...[...locals.values()].map(({ took }) => took)], wallMs),
     watchMs: request.watchFor ?? WATCH_MS,
     atOnce: request.atOnce ?? 1,
-    lost: lostHosts(ring, pools).filter(({ node }) => !shares.has(node)),
-    lostScaled: failed.filter(node => shares.has(node)),
+    lost: lostHosts(ring, pools).filter(({ node }) => !locals.has(node)),
+    lostScaled: failed.filter(node => locals.has(node)),
     pools,
     balancers: balancers.map(({ name }) => name),
   }
@@ -125,33 +125,36 @@ export function spreadAmong(service: string, members: readonly Member[]): Return
   const alive = members.filter(({ status }) => status === 'alive')
   return spreadOf(
     service,
-    alive.map(({ name, tags }) => ({ name, shares: sharesIn(tags) })),
+    alive.map(({ name, tags }) => ({ name, locals: localReplicasIn(tags) })),
   )
 }
 
 /** After a failed deploy, returns the host with the newest version. A canary there costs no good replica. */
-function lastCanaryHost(shares: ReadonlyMap<string, Share>, complete: number): string | undefined {
-  const unproved = [...shares].filter(
-    ([, share]) => share.vetoesMove && share.took > complete && rankOf(share) === 0,
+function lastCanaryHost(
+  locals: ReadonlyMap<string, LocalReplicas>,
+  complete: number,
+): string | undefined {
+  const unproved = [...locals].filter(
+    ([, local]) => local.vetoesMove && local.took > complete && rankOf(local) === 0,
   )
   return unproved.sort(([nameA, a], [nameB, b]) => b.took - a.took || (nameA < nameB ? -1 : 1))[0]?.[0]
 }
 
-/** Returns the shares of a service by their host. */
-function sharesOf(service: string, members: readonly Member[]): Map<string, Share> {
+/** Returns the local replicas of a service by their host. */
+function localReplicasByHost(service: string, members: readonly Member[]): Map<string, LocalReplicas> {
   return new Map(
     members.flatMap(({ name, tags }) => {
-      const share = sharesIn(tags).get(service)
-      return share === undefined ? [] : [[name, share] as const]
+      const local = localReplicasIn(tags).get(service)
+      return local === undefined ? [] : [[name, local] as const]
     }),
   )
 }
 
 /** Hosts that can prove a version come first. A host that will run no canary must not get an unproved image. */
-function rankOf(share: Share | undefined): number {
-  if (share === undefined) return 0
-  if (share.serving + share.starting === 0) return 2
-  return share.serving > 0 && !share.isOutdated && !share.isEmptied ? 0 : 1
+function rankOf(local: LocalReplicas | undefined): number {
+  if (local === undefined) return 0
+  if (local.serving + local.starting === 0) return 2
+  return local.serving > 0 && !local.isOutdated && !local.isEmptied ? 0 : 1
 }
 
 function lostHosts({ members, statuses }: ObservedRing, pools: readonly string[]): LostHost[] {

@@ -30,7 +30,7 @@ class FakeRing {
   readonly interrupt = new AbortController()
   readonly agentStop = new AbortController()
   /** The tag `scale.web` of each host. */
-  readonly shares = new Map<string, string>()
+  readonly locals = new Map<string, string>()
   readonly #failed = new Set<string>()
   readonly #listeners = new Listeners('members', silentLog)
   readonly #script: Script
@@ -64,7 +64,7 @@ class FakeRing {
     const memberOf = (name: string) => ({
       name,
       status: this.#failed.has(name) ? ('failed' as const) : ('alive' as const),
-      tags: { 'scale.web': this.shares.get(name) ?? '' },
+      tags: { 'scale.web': this.locals.get(name) ?? '' },
     })
     return {
       ask,
@@ -242,12 +242,12 @@ test("with scale, the loss of the canary's host ends the deploy, and no host is 
 
 test('with scale, a host with too few replicas gets the next turn, and then takes a replica', async () => {
   const script: Script = {
-    'POST /v1/restart': (node, { shares }) => {
-      if (node === 'a') shares.set('a', 'a3b3n3r2f4@').set('b', 'a3b3n3r1f4@').set('c', 'a3b3n3f4@')
+    'POST /v1/restart': (node, { locals }) => {
+      if (node === 'a') locals.set('a', 'a3b3n3r2f4@').set('b', 'a3b3n3r1f4@').set('c', 'a3b3n3f4@')
       return {}
     },
-    'POST /v1/deploy-step': (_, { shares, changes }) => {
-      if (changes.includes('restart c')) for (const node of NODES) shares.set(node, 'a3b3n3r1f4@')
+    'POST /v1/deploy-step': (_, { locals, changes }) => {
+      if (changes.includes('restart c')) for (const node of NODES) locals.set(node, 'a3b3n3r1f4@')
     },
   }
   const { changes, steps } = await deploy(script, SCALED)

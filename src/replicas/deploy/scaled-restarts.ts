@@ -1,7 +1,7 @@
 import type { RolloutReport } from '../../cluster/api/index.ts'
 import { messageOf } from '../../base/tools/index.ts'
-import { sharesIn } from '../../cluster/tags/index.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import { localReplicasIn } from '../../cluster/tags/index.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
@@ -10,7 +10,10 @@ import { type Rollout, toSentence } from './sentences.ts'
 interface RestartsDeps {
   readonly serf: Pick<Engine, 'local' | 'members'>
   readonly supervisor: Supervisor
-  readonly scheduler: Pick<Scheduler, 'setDeploying' | 'presentDeploy' | 'tookDeploy' | 'shareOf'>
+  readonly scheduler: Pick<
+    Scheduler,
+    'setDeploying' | 'presentDeploy' | 'tookDeploy' | 'localReplicasOf'
+  >
 }
 
 type StartCanary = (signal: AbortSignal) => Promise<void>
@@ -70,7 +73,7 @@ export class ScaledRestarts {
     if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
     if (state === 'pulling') return report('running', { code: 'rollout-pulling' })
     if (state === 'placing') return report('running', { code: 'rollout-starting', problem: undefined })
-    const own = scheduler.shareOf(service)
+    const own = scheduler.localReplicasOf(service)
     const instances = supervisor
       .replicasOf(service)
       .filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
@@ -78,7 +81,7 @@ export class ScaledRestarts {
     if (own?.isOutdated === true && state === 'done' && isSettled)
       return report('done', { code: 'rollout-outdated', service })
     if (instances.length > 0) return undefined
-    return own === undefined || mayStartOne(own, this.#otherShares(service))
+    return own === undefined || mayStartOne(own, this.#otherHosts(service))
       ? report('running', { code: 'rollout-placing' })
       : report('done', { code: 'rollout-no-replica' })
   }
@@ -117,16 +120,16 @@ export class ScaledRestarts {
     renewal.state = 'done'
   }
 
-  #otherShares(service: string): Share[] {
+  #otherHosts(service: string): LocalReplicas[] {
     const { serf } = this.#deps
     const self = serf.local()
     const alive = serf.members().filter(({ name, status }) => status === 'alive' && name !== self.name)
-    return alive.flatMap(({ tags }) => sharesIn(tags).get(service) ?? [])
+    return alive.flatMap(({ tags }) => localReplicasIn(tags).get(service) ?? [])
   }
 }
 
 /** True while the ring has too few replicas, and the next one may go to this host. */
-function mayStartOne(own: Share, others: readonly Share[]): boolean {
+function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   const staying = others.filter(({ isEmptied, isOutdated }) => !isEmptied && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
   // Without room and without an obstacle, the host still asks its engine for the image.

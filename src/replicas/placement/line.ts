@@ -1,11 +1,11 @@
 /** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
 import { sumOf } from '../../base/tools/index.ts'
-import type { Peer, Share } from '../../cluster/tags/share.ts'
+import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** A living host of one service. */
 export interface Host {
   readonly name: string
-  readonly share: Share
+  readonly local: LocalReplicas
   /** The host's replicas of all other services. */
   readonly otherLoad: number
 }
@@ -13,20 +13,20 @@ export interface Host {
 /** Returns a member as a host of a service. Undefined if it does not have the service. */
 export function hostOf(
   service: string,
-  { name, shares }: Pick<Peer, 'name' | 'shares'>,
+  { name, locals }: Pick<Peer, 'name' | 'locals'>,
 ): Host | undefined {
-  const share = shares.get(service)
+  const local = locals.get(service)
   return (
-    share && {
+    local && {
       name,
-      share,
-      otherLoad: sumOf([...shares.values()], other => other.serving) - share.serving,
+      local,
+      otherLoad: sumOf([...locals.values()], other => other.serving) - local.serving,
     }
   )
 }
 
 /** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for an emptied one. */
-export function leaveRankOf({ isEmptied, isOutdated }: Share): number {
+export function leaveRankOf({ isEmptied, isOutdated }: LocalReplicas): number {
   return isEmptied ? 2 : Number(isOutdated)
 }
 
@@ -34,7 +34,7 @@ export function total(
   hosts: readonly Host[],
   field: 'serving' | 'starting' | 'failed' | 'marked',
 ): number {
-  return sumOf(hosts, host => host.share[field])
+  return sumOf(hosts, host => host.local[field])
 }
 
 /**
@@ -46,10 +46,10 @@ export function dealStarts(
   hosts: readonly Host[],
   count: number,
 ): Map<string, number> {
-  return deal(hosts, count, ({ name, share, otherLoad }) => ({
+  return deal(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
-      Number(share.isUnstable),
-      share.serving + share.starting + share.failed,
+      Number(local.isUnstable),
+      local.serving + local.starting + local.failed,
       otherLoad,
       -hashOf(service, name),
     ],
@@ -67,18 +67,18 @@ export function dealDrains(
   hosts: readonly Host[],
   count: number,
 ): Map<string, number> {
-  const dealt = deal(hosts, count, ({ name, share, otherLoad }) => ({
+  const dealt = deal(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
-      -2 * leaveRankOf(share) - Number(share.isUnstable),
-      -share.serving,
+      -2 * leaveRankOf(local) - Number(local.isUnstable),
+      -local.serving,
       -otherLoad,
       hashOf(service, name),
     ],
-    limit: share.serving,
+    limit: local.serving,
   }))
-  const crowded = hostWithAll(hosts, ({ name, share }) => share.serving - (dealt.get(name) ?? 0))
+  const crowded = hostWithAll(hosts, ({ name, local }) => local.serving - (dealt.get(name) ?? 0))
   const spared = hosts
-    .filter(host => host !== crowded && dealt.has(host.name) && leaveRankOf(host.share) === 0)
+    .filter(host => host !== crowded && dealt.has(host.name) && leaveRankOf(host.local) === 0)
     .map(({ name }) => name)
     .sort()[0]
   if (crowded === undefined || spared === undefined) return dealt
@@ -90,7 +90,7 @@ export function dealDrains(
 /** Returns the only host with replicas, if it has several. The loss of that host would leave no server. */
 export function hostWithAll(
   hosts: readonly Host[],
-  countOf = (host: Host) => host.share.serving,
+  countOf = (host: Host) => host.local.serving,
 ): Host | undefined {
   const [first, second] = hosts.filter(host => countOf(host) > 0)
   return first !== undefined && second === undefined && countOf(first) > 1 ? first : undefined
@@ -105,28 +105,28 @@ export function receiverOfMove(
   hosts: readonly Host[],
   number: number,
 ): string | undefined {
-  const isBusy = ({ share }: Host) =>
-    share.starting + share.failed > 0 || (leaveRankOf(share) > 0 && share.serving > 0)
+  const isBusy = ({ local }: Host) =>
+    local.starting + local.failed > 0 || (leaveRankOf(local) > 0 && local.serving > 0)
   if (total(hosts, 'serving') !== number || hosts.some(isBusy)) return undefined
-  const most = hosts.reduce((count, { share }) => Math.max(count, share.serving), 0)
+  const most = hosts.reduce((count, { local }) => Math.max(count, local.serving), 0)
   const takesAny = hostWithAll(hosts) !== undefined
   const takers = hosts.filter(
-    ({ share }) =>
-      share.room > 0 &&
-      leaveRankOf(share) === 0 &&
-      (takesAny || !share.isUnstable) &&
-      share.serving + 2 <= most,
+    ({ local }) =>
+      local.room > 0 &&
+      leaveRankOf(local) === 0 &&
+      (takesAny || !local.isUnstable) &&
+      local.serving + 2 <= most,
   )
   return [...dealStarts(service, takers, 1).keys()][0]
 }
 
-/** Tells how the replicas of a service are spread, by the shares of all living members. */
+/** Tells how the replicas of a service are spread, by the local replicas of all living members. */
 export function spreadOf(
   service: string,
-  members: readonly Pick<Peer, 'name' | 'shares'>[],
+  members: readonly Pick<Peer, 'name' | 'locals'>[],
 ): { readonly receiver: string | undefined; readonly isChanging: boolean } {
   const hosts = members.flatMap(member => hostOf(service, member) ?? [])
-  const number = Math.max(0, ...hosts.map(({ share }) => share.number))
+  const number = Math.max(0, ...hosts.map(({ local }) => local.number))
   return {
     receiver: receiverOfMove(service, hosts, number),
     isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > number,

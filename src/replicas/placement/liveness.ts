@@ -2,8 +2,8 @@
 import { groupBy } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
-import { isSameShare, type World } from './world.ts'
-import type { Peer } from '../../cluster/tags/share.ts'
+import { isSameLocalReplicas, type World } from './world.ts'
+import type { Peer } from '../../cluster/tags/local-replicas.ts'
 
 /** A host is silent after two asks without an answer. A wrong verdict costs only a replica too many. */
 const TRIES = 2
@@ -61,7 +61,7 @@ export class Liveness {
     }
     for (const [service, peers] of groupBy(due, peer => this.#sharedService(peer))) {
       const names = peers.map(peer => peer.name)
-      // A balancer without the service answers with an empty share.
+      // A balancer without the service answers with no local replicas.
       pass.ask(service ?? this.#world?.services[0]?.name ?? '', names)
     }
   }
@@ -113,7 +113,7 @@ export class Liveness {
     const { peer: before, probe, isLost } = watched
     watched.peer = peer
     const isAlive = peer.status === 'alive'
-    const hasNews = probe !== undefined && !haveSameShares(peer, before)
+    const hasNews = probe !== undefined && !haveSameLocalReplicas(peer, before)
     const hasBooted = peer !== before && isSettling(peer) && !isSettling(before)
     if (isAlive && (before.status !== 'alive' || (isLost && hasNews) || hasBooted))
       watched.returns.add(pass.nowMs)
@@ -123,10 +123,10 @@ export class Liveness {
   }
 
   #judge(watched: Watched, world: World, pass: Pass): void {
-    const { name, status, shares } = watched.peer
+    const { name, status, locals } = watched.peer
     if (status !== 'alive' || watched.isLost) return
     const hasServers = world.services.some(
-      service => service.pool !== undefined && (shares.get(service.name)?.serving ?? 0) > 0,
+      service => service.pool !== undefined && (locals.get(service.name)?.serving ?? 0) > 0,
     )
     const witnesses = hasServers ? this.#witnesses(name) : []
     if (!witnesses.some(witness => witness.saysDown)) return
@@ -143,14 +143,16 @@ export class Liveness {
   }
 
   #sharedService(peer: Peer): string | undefined {
-    return this.#world?.services.find(service => peer.shares.has(service.name))?.name
+    return this.#world?.services.find(service => peer.locals.has(service.name))?.name
   }
 }
 
-function isSettling({ shares }: Peer): boolean {
-  return [...shares.values()].some(share => share.isSettling)
+function isSettling({ locals }: Peer): boolean {
+  return [...locals.values()].some(local => local.isSettling)
 }
 
-function haveSameShares({ shares: a }: Peer, { shares: b }: Peer): boolean {
-  return a.size === b.size && [...a].every(([service, share]) => isSameShare(share, b.get(service)))
+function haveSameLocalReplicas({ locals: a }: Peer, { locals: b }: Peer): boolean {
+  return (
+    a.size === b.size && [...a].every(([service, local]) => isSameLocalReplicas(local, b.get(service)))
+  )
 }

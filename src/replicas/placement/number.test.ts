@@ -1,12 +1,13 @@
 import { expect, test } from 'vitest'
-import { emptyShare, type Share } from '../../cluster/tags/share.ts'
+import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { numberInForce } from './index.ts'
 
-const host = (fields: Partial<Share> = {}) => emptyShare({ min: 3, max: 12, pool: 'web', ...fields })
+const host = (fields: Partial<LocalReplicas> = {}) =>
+  emptyLocalReplicas({ min: 3, max: 12, pool: 'web', ...fields })
 
-function numberOf(shares: Share[], wanted: number[], override?: number): number {
+function numberOf(locals: LocalReplicas[], wanted: number[], override?: number): number {
   const balancers = wanted.map(number => ({ wanted: new Map([['web', number]]) }))
-  return numberInForce({ override, shares, balancers })
+  return numberInForce({ override, locals, balancers })
 }
 
 test('the balancer that wants most decides, within the limits', () => {
@@ -18,9 +19,9 @@ test("an operator's number beats the limits and the traffic", () => {
 })
 
 test('of hosts with different limits, the highest min and the highest max count', () => {
-  const shares = [host({ min: 5, max: 6 }), host({ min: 1, max: 20 })]
+  const locals = [host({ min: 5, max: 6 }), host({ min: 1, max: 20 })]
 
-  expect([numberOf(shares, [0]), numberOf(shares, [99])]).toEqual([5, 20])
+  expect([numberOf(locals, [0]), numberOf(locals, [99])]).toEqual([5, 20])
 })
 
 test('without a balancer the last number stays, and a rebooted host does not bring back an old one', () => {

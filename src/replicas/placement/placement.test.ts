@@ -9,13 +9,17 @@ import {
   readSavedPlacement,
   type SavedPlacement,
 } from './index.ts'
-import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 const LIMITS = { min: 3, max: 3, pool: 'web' }
 
-function peer(name: string, fields: Partial<Share> = {}, status: Peer['status'] = 'alive'): Peer {
-  const share = emptyShare({ ...LIMITS, number: 3, serving: 1, ...fields })
-  return { name, status, shares: new Map([['web', share]]), balancer: undefined }
+function peer(
+  name: string,
+  fields: Partial<LocalReplicas> = {},
+  status: Peer['status'] = 'alive',
+): Peer {
+  const local = emptyLocalReplicas({ ...LIMITS, number: 3, serving: 1, ...fields })
+  return { name, status, locals: new Map([['web', local]]), balancer: undefined }
 }
 
 function balancer(name: string, down: readonly string[] = [], wanted?: number): Peer {
@@ -23,7 +27,7 @@ function balancer(name: string, down: readonly string[] = [], wanted?: number): 
     wanted: new Map(wanted === undefined ? [] : [['web', wanted]]),
     isDown: (host: string) => down.includes(host),
   }
-  return { name, status: 'alive', shares: new Map(), balancer: view }
+  return { name, status: 'alive', locals: new Map(), balancer: view }
 }
 
 function replicas(...states: Replica['state'][]): Replica[] {
@@ -36,16 +40,16 @@ class TestHost {
   peers: Peer[]
   service: OwnService
   expectsPeers = true
-  share: Share | undefined
+  local: LocalReplicas | undefined
   /** Returns a peer's answer. By default, each peer answers with its announcement. */
-  answerOf = (name: string): Share | undefined =>
-    this.peers.find(other => other.name === name)?.shares.get('web') ?? emptyShare()
+  answerOf = (name: string): LocalReplicas | undefined =>
+    this.peers.find(other => other.name === name)?.locals.get('web') ?? emptyLocalReplicas()
   readonly placement: Placement
 
   constructor(own: Partial<OwnService>, peers: Peer[], saved?: SavedPlacement) {
     this.placement = new Placement(saved, 0)
     this.peers = peers
-    const { obstacle, isEmptied, isOutdated } = emptyShare()
+    const { obstacle, isEmptied, isOutdated } = emptyLocalReplicas()
     const usual = {
       name: 'web',
       room: 9,
@@ -72,8 +76,8 @@ class TestHost {
     for (;;) {
       const { peers, expectsPeers } = this
       const world = { self: 'self', services: [this.service], balancer: undefined, peers, expectsPeers }
-      const { effects, shares, nextAtMs = Infinity } = this.placement.decide(world, this.nowMs)
-      this.share = shares.get('web')
+      const { effects, locals, nextAtMs = Infinity } = this.placement.decide(world, this.nowMs)
+      this.local = locals.get('web')
       for (const effect of effects) {
         if (effect.kind !== 'ask')
           lines.push(`${this.nowMs - fromMs} ${effect.kind} ${effect.cause.code}`)
@@ -95,8 +99,8 @@ class TestHost {
       this.set({ room: room + 1, replicas: replicas.filter(({ name }) => name !== effect.replica) })
     else
       for (const name of effect.hosts) {
-        const share = this.answerOf(name)
-        if (share !== undefined) this.placement.answered(effect.id, name, share, this.nowMs)
+        const local = this.answerOf(name)
+        if (local !== undefined) this.placement.answered(effect.id, name, local, this.nowMs)
       }
   }
 }
@@ -146,7 +150,7 @@ test('a new host is stable after one boot and one restart of its agent, and unst
   const isUnstableAfter = [1, 2, 3].map(() => {
     host = new TestHost({}, [peer('a')], host.placement.saved(host.nowMs))
     host.run(5_000)
-    return host.share?.isUnstable
+    return host.local?.isUnstable
   })
 
   expect(isUnstableAfter).toEqual([false, false, true])
@@ -210,10 +214,10 @@ test('a member that claims a start for ever is not counted on for ever', () => {
 })
 
 test('a replica is drained only if the answers confirm the surplus', () => {
-  const drainIf = (answer: Partial<Share>) => {
+  const drainIf = (answer: Partial<LocalReplicas>) => {
     const host = hostAtRest()
     host.set({ replicas: replicas('serving', 'serving') })
-    host.answerOf = name => peer(name, name === 'a' ? answer : {}).shares.get('web')
+    host.answerOf = name => peer(name, name === 'a' ? answer : {}).locals.get('web')
     return host.run(30_000)
   }
 
@@ -251,7 +255,7 @@ test('a failed replica stays until its replacement serves', () => {
   host.peers = [peer('a', { starting: 1 }), peer('b')]
 
   expect(host.run(5_000)).toEqual([])
-  expect(host.share).toMatchObject({ failed: 1, room: 0, obstacle: 'starts-fail' })
+  expect(host.local).toMatchObject({ failed: 1, room: 0, obstacle: 'starts-fail' })
   host.peers = [peer('a', { serving: 2 }), peer('b')]
   expect(host.run(1_000)).toEqual(['0 stop starts-fail'])
 })
@@ -275,23 +279,23 @@ test('a host that has lost most others carries twice its usual load, and all if 
   host.peers = names.map(name => peer(name, {}, 'failed'))
 
   expect(host.run(5_000)).toHaveLength(1)
-  expect(host.share?.obstacle).toBe('hosts-missing')
+  expect(host.local?.obstacle).toBe('hosts-missing')
   host.peers.push(balancer('lb'))
   expect(host.run(5_000)).toHaveLength(4)
 })
 
 test('free memory that wavers does not change the announcement', () => {
   const host = hostAtRest({ room: 0, obstacle: 'no-memory' })
-  const first = host.share
+  const first = host.local
 
   for (let i = 0; i < 20; i++) {
     host.set(i % 2 === 0 ? { room: 1, obstacle: undefined } : { room: 0, obstacle: 'no-memory' })
     host.run(5_000)
-    expect(host.share).toEqual(first)
+    expect(host.local).toEqual(first)
   }
   host.set({ room: 1, obstacle: undefined })
   host.run(31_000)
-  expect(host.share?.room).toBe(1)
+  expect(host.local?.room).toBe(1)
 })
 
 test('whatever members claim, a host starts no more than its room, and an emptied host nothing', () => {

@@ -5,7 +5,7 @@ import { Returns } from './returns.ts'
 import type { SavedPlacement, SavedService } from './saved.ts'
 import { ServicePlacement, type Situation } from './service-placement.ts'
 import type { Effect, OwnService, World } from './world.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** After a boot or a sleep, the host listens for this long before it decides. */
 const SETTLE_MS = 3_000
@@ -15,8 +15,8 @@ const SAVED_HOSTS_MS = 600_000
 
 export interface Decision {
   readonly effects: Effect[]
-  /** The shares to announce, by the name of the service. Announce them before any ask is sent. */
-  readonly shares: Map<string, Share>
+  /** The local replicas to announce, by the name of the service. Announce them before any ask is sent. */
+  readonly locals: Map<string, LocalReplicas>
   /** When `decide` is due without any news. */
   readonly nextAtMs: number | undefined
 }
@@ -55,20 +55,20 @@ export class Placement {
     for (const name of this.#services.keys())
       if (!this.#knownHosts.has(name)) this.#services.delete(name)
     for (const own of world.services) this.#serviceOf(own).updateNumber(own, situation)
-    const shares = new Map(
+    const locals = new Map(
       world.services.map(own => [
         own.name,
         this.#serviceOf(own).decide(own, situation, this.#startsMax(own, situation)),
       ]),
     )
     this.#liveness.ask(pass)
-    return { effects: pass.effects, shares, nextAtMs: pass.nextAtMs }
+    return { effects: pass.effects, locals, nextAtMs: pass.nextAtMs }
   }
 
   /** Takes a host's answer to the ask with this id. */
-  answered(id: number, host: string, share: Share, nowMs: number): void {
+  answered(id: number, host: string, local: LocalReplicas, nowMs: number): void {
     this.#liveness.heard(host, nowMs)
-    for (const service of this.#services.values()) service.answered(id, host, share)
+    for (const service of this.#services.values()) service.answered(id, host, local)
   }
 
   /**
@@ -115,7 +115,7 @@ export class Placement {
 
   /** Counts the hosts of a service, with this host and failed ones. */
   #countHosts(service: string, { world, pass }: Situation): number {
-    const members = world.peers.filter(peer => peer.shares.has(service))
+    const members = world.peers.filter(peer => peer.locals.has(service))
     const left = members.filter(peer => peer.status === 'left').length
     const saved = this.#saved.get(service)?.hosts ?? 0
     const isBelieved = saved > 1 + members.length && !pass.hasReached(this.#bootedAtMs + SAVED_HOSTS_MS)
@@ -129,7 +129,7 @@ export class Placement {
   #startsMax(own: OwnService, { world, pass }: Situation): number {
     const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1
     const living = world.peers.filter(peer => peer.status === 'alive')
-    const livingHosts = 1 + living.filter(peer => peer.shares.has(own.name)).length
+    const livingHosts = 1 + living.filter(peer => peer.locals.has(own.name)).length
     if (2 * livingHosts >= knownHostsOf(own) || areVisitorsHere(own, world)) return Infinity
 
     const usual = sumOf(
@@ -144,7 +144,7 @@ export class Placement {
       service =>
         service.room > 0 &&
         this.#serviceOf(service).number > 0 &&
-        countOf(service) + sumOf(living, peer => peer.shares.get(service.name)?.serving ?? 0) === 0,
+        countOf(service) + sumOf(living, peer => peer.locals.get(service.name)?.serving ?? 0) === 0,
     )
     return without.includes(own) ? Math.min(free, 1) : free - without.length
   }

@@ -8,8 +8,12 @@ import type { SavedService } from './saved.ts'
 import { Shortage } from './shortage.ts'
 import { Surplus } from './surplus.ts'
 import type { View } from './view.ts'
-import { type Cause, isSameShare, type OwnService, type World } from './world.ts'
-import { emptyShare, type Obstacle, type Share } from '../../cluster/tags/share.ts'
+import { type Cause, isSameLocalReplicas, type OwnService, type World } from './world.ts'
+import {
+  emptyLocalReplicas,
+  type Obstacle,
+  type LocalReplicas,
+} from '../../cluster/tags/local-replicas.ts'
 
 /** A replica moves only after this time without news about its service. */
 const CALM_MS = 5_000
@@ -37,8 +41,8 @@ export class ServicePlacement {
   /** True if no other host had the service when this agent last ran. */
   readonly #wasAlone: boolean
   #number: number | undefined
-  /** The last share of each living host, and since when it has been so. */
-  #seen = new Map<string, { share: Share; sinceMs: number }>()
+  /** The local replicas that each living host announced last, and the time of their last change. */
+  #seen = new Map<string, { local: LocalReplicas; sinceMs: number }>()
   #newsAtMs = 0
   #isMoving = false
   #isMoveAllowed = false
@@ -64,27 +68,27 @@ export class ServicePlacement {
     const last = this.#number ?? own.replicas.filter(replica => replica.state !== 'stopping').length
     this.#number = numberInForce({
       override: own.override,
-      shares: [
+      locals: [
         { min: own.min, max: own.max, pool: own.pool, number: last, isSettling },
-        ...living.map(peer => peer.shares.get(own.name)).filter(share => share !== undefined),
+        ...living.map(peer => peer.locals.get(own.name)).filter(local => local !== undefined),
       ],
       balancers: [world, ...living].map(node => node.balancer).filter(view => view !== undefined),
     })
   }
 
   /**
-   * Adds the starts, stops and asks that are due to the pass, and returns the share to announce.
+   * Adds the starts, stops and asks that are due to the pass, and returns the local replicas to announce.
    * @param startsMax the limit for a host that has lost most other hosts
    */
-  decide(own: OwnService, situation: Situation, startsMax: number): Share {
+  decide(own: OwnService, situation: Situation, startsMax: number): LocalReplicas {
     const replicas = this.#replicas.sort(own, situation.pass)
-    const share = this.#shareOf(own, replicas, situation, startsMax)
-    const view = this.#viewOf(own, share, situation)
+    const local = this.#localReplicasOf(own, replicas, situation, startsMax)
+    const view = this.#viewOf(own, local, situation)
     const { pass } = view
     const isMoveAllowed = this.#isMoveAllowed
     this.#isMoveAllowed = false
-    // The share is announced as it will be after the effects. Else a drained replica would lose its mark too early.
-    const next = { ...share }
+    // The local replicas are announced as they will be after the effects. Else a drained replica would lose its mark too early.
+    const next = { ...local }
     const start = (count: number, cause: Cause) => {
       for (let i = 0; i < Math.min(count, own.room, startsMax); i++) {
         pass.effects.push({ kind: 'start', service: own.name, cause })
@@ -99,15 +103,15 @@ export class ServicePlacement {
     }
 
     // The only host of a service has nobody to wait for after a reboot.
-    const isAlone = this.#wasAlone && view.hosts.length === 1 && share.serving === 0
+    const isAlone = this.#wasAlone && view.hosts.length === 1 && local.serving === 0
     if (!situation.isSettling || isAlone)
       start(this.#shortage.startsDue(view), this.#shortage.cause(view))
     if (situation.isSettling) return next
 
-    this.#isMoving &&= share.starting > 0 && leaveRankOf(share) === 0
+    this.#isMoving &&= local.starting > 0 && leaveRankOf(local) === 0
     // If two replicas start for one place, the slower one stops.
     const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
-    stop('starting', share.starting - startsNeeded, { code: 'not-needed' })
+    stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
     stop('failed', failedToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
@@ -118,15 +122,15 @@ export class ServicePlacement {
     }
     // A host that has lost its disk does not know that it comes and goes.
     const vetoesMove =
-      share.vetoesMove ||
+      local.vetoesMove ||
       (receiver !== undefined &&
         hostWithAll(view.hosts) === undefined &&
         view.liveness.comesAndGoes(receiver, pass))
     return { ...next, marked: this.#surplus.marked, vetoesMove }
   }
 
-  answered(id: number, host: string, share: Share): void {
-    if (this.#seen.has(host)) this.#surplus.answered(id, host, share)
+  answered(id: number, host: string, local: LocalReplicas): void {
+    if (this.#seen.has(host)) this.#surplus.answered(id, host, local)
   }
 
   wasAway(): void {
@@ -135,11 +139,16 @@ export class ServicePlacement {
     this.#seen.clear()
   }
 
-  #shareOf(own: OwnService, replicas: SortedReplicas, situation: Situation, startsMax: number): Share {
+  #localReplicasOf(
+    own: OwnService,
+    replicas: SortedReplicas,
+    situation: Situation,
+    startsMax: number,
+  ): LocalReplicas {
     const { min, max, pool, isEmptied, isOutdated, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
     const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
-    return emptyShare({
+    return emptyLocalReplicas({
       min,
       max,
       pool,
@@ -189,13 +198,13 @@ export class ServicePlacement {
     return this.#memoryShortage !== undefined
   }
 
-  #viewOf(own: OwnService, ownShare: Share, { world, pass, liveness }: Situation): View {
+  #viewOf(own: OwnService, ownLocal: LocalReplicas, { world, pass, liveness }: Situation): View {
     const otherServices = world.services.filter(service => service !== own)
     const otherLoad = sumOf(
       otherServices,
       ({ replicas }) => replicas.filter(({ state }) => state === 'serving').length,
     )
-    const self = { name: world.self, share: ownShare, otherLoad }
+    const self = { name: world.self, local: ownLocal, otherLoad }
     const announced: Host[] = [self]
     for (const peer of world.peers) {
       const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
@@ -205,30 +214,30 @@ export class ServicePlacement {
     }
     this.#takeNews(announced, pass.nowMs)
     const hosts = announced.map(host => {
-      if (host === self || host.share.starting === 0) return host
+      if (host === self || host.local.starting === 0) return host
       const sinceMs = this.#seen.get(host.name)?.sinceMs ?? pass.nowMs
       const isStuck = pass.hasReached(sinceMs + own.startMsMax + START_GRACE_MS)
-      return isStuck ? { ...host, share: { ...host.share, starting: 0, room: 0 } } : host
+      return isStuck ? { ...host, local: { ...host.local, starting: 0, room: 0 } } : host
     })
     return { service: own.name, number: this.number, self, hosts, liveness, pass }
   }
 
   #takeNews(hosts: readonly Host[], nowMs: number): void {
-    for (const { name, share } of hosts) {
+    for (const { name, local } of hosts) {
       const last = this.#seen.get(name)
-      if (last !== undefined && isSameShare(share, last.share)) {
-        last.share = share
+      if (last !== undefined && isSameLocalReplicas(local, last.local)) {
+        last.local = local
         continue
       }
-      this.#seen.set(name, { share, sinceMs: nowMs })
+      this.#seen.set(name, { local, sinceMs: nowMs })
       this.#newsAtMs = nowMs
     }
     if (this.#seen.size === hosts.length) return
-    for (const [name, { share }] of this.#seen) {
+    for (const [name, { local }] of this.#seen) {
       if (hosts.some(host => host.name === name)) continue
       this.#seen.delete(name)
       this.#newsAtMs = nowMs
-      if (share.serving > 0) this.#shortage.lose(name)
+      if (local.serving > 0) this.#shortage.lose(name)
     }
   }
 
@@ -238,9 +247,9 @@ export class ServicePlacement {
    */
   #mayMove({ hosts, self, pass }: View, world: World): boolean {
     const isVetoed = hosts.some(
-      host => host.share.vetoesMove && (host === self || !host.share.isUnstable),
+      host => host.local.vetoesMove && (host === self || !host.local.isUnstable),
     )
-    if (isVetoed || self.share.pool === undefined) return false
+    if (isVetoed || self.local.pool === undefined) return false
     if (hostWithAll(hosts) !== undefined) return pass.hasReached(this.#newsAtMs + URGENT_CALM_MS)
     const isStarting =
       pass.effects.some(effect => effect.kind === 'start') ||
@@ -251,9 +260,9 @@ export class ServicePlacement {
 
 /** Returns the places that this host's starting and failed replicas could still fill. */
 function openPlaces({ hosts, self, number }: View): number {
-  const rank = leaveRankOf(self.share)
-  const better = hosts.filter(host => leaveRankOf(host.share) < rank)
-  const noWorse = hosts.filter(host => leaveRankOf(host.share) <= rank)
+  const rank = leaveRankOf(self.local)
+  const better = hosts.filter(host => leaveRankOf(host.local) < rank)
+  const noWorse = hosts.filter(host => leaveRankOf(host.local) <= rank)
   return number - total(noWorse, 'serving') - total(better, 'starting')
 }
 
@@ -263,13 +272,13 @@ function openPlaces({ hosts, self, number }: View): number {
  */
 function failedToStop(view: View): number {
   const { hosts, self } = view
-  if (self.share.failed === 0) return 0
+  if (self.local.failed === 0) return 0
   const open = openPlaces(view)
-  const equal = hosts.filter(host => leaveRankOf(host.share) === leaveRankOf(self.share))
-  return Math.min(total(equal, 'failed') - open, self.share.failed - (open - total(equal, 'starting')))
+  const equal = hosts.filter(host => leaveRankOf(host.local) === leaveRankOf(self.local))
+  return Math.min(total(equal, 'failed') - open, self.local.failed - (open - total(equal, 'starting')))
 }
 
-function drainCauseOf({ self: { name, share }, number }: View): Cause {
-  if (leaveRankOf(share) === 0) return { code: 'too-many', number }
-  return { code: share.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
+function drainCauseOf({ self: { name, local }, number }: View): Cause {
+  if (leaveRankOf(local) === 0) return { code: 'too-many', number }
+  return { code: local.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
 }

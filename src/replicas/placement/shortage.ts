@@ -25,7 +25,7 @@ export class Shortage {
   /** Returns how many replicas this host must start now. */
   startsDue(view: View): number {
     const { hosts, number, pass } = view
-    const staying = hosts.filter(host => leaveRankOf(host.share) === 0)
+    const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
     if (countedOn(staying) >= number) {
       this.reset()
       return 0
@@ -40,9 +40,9 @@ export class Shortage {
   cause({ hosts, number }: View): Cause {
     if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
     if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
-    const leaving = hosts.find(({ share }) => leaveRankOf(share) > 0 && share.serving > 0)
+    const leaving = hosts.find(({ local }) => leaveRankOf(local) > 0 && local.serving > 0)
     if (leaving === undefined) return { code: 'too-few', number }
-    return { code: leaving.share.isEmptied ? 'host-emptied' : 'host-outdated', host: leaving.name }
+    return { code: leaving.local.isEmptied ? 'host-emptied' : 'host-outdated', host: leaving.name }
   }
 
   reset(): void {
@@ -79,20 +79,20 @@ function deal(
   { service, hosts, number }: View,
   isInLine: (host: Host) => boolean,
 ): Map<string, number> {
-  const staying = hosts.filter(host => leaveRankOf(host.share) === 0)
+  const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
   const missing = number - countedOn(staying)
-  const withRoom = staying.filter(host => host.share.room > 0 && isInLine(host))
+  const withRoom = staying.filter(host => host.local.room > 0 && isInLine(host))
   if (withRoom.length > 0) return dealStarts(service, withRoom, missing)
 
   // A barred host adds nothing to the failed replicas that the supervisors are trying again.
-  const barred = staying.filter(host => host.share.obstacle === 'starts-fail' && isInLine(host))
+  const barred = staying.filter(host => host.local.obstacle === 'starts-fail' && isInLine(host))
   const untried = missing - total(staying, 'failed')
   if (barred.length > 0 && untried > 0) return dealStarts(service, barred, untried)
 
   // An old version starts only if no host with the new one serves, or is about to.
-  if (countedOn(staying) > 0 || staying.some(host => host.share.isSettling)) return new Map()
-  const outdated = hosts.filter(host => leaveRankOf(host.share) === 1)
-  const takers = outdated.filter(host => host.share.room > 0 && isInLine(host))
+  if (countedOn(staying) > 0 || staying.some(host => host.local.isSettling)) return new Map()
+  const outdated = hosts.filter(host => leaveRankOf(host.local) === 1)
+  const takers = outdated.filter(host => host.local.room > 0 && isInLine(host))
   return dealStarts(service, takers, number - countedOn(outdated))
 }
 

@@ -6,7 +6,7 @@
 import { sumOf } from '../../base/tools/index.ts'
 import { dealDrains, type Host, leaveRankOf, total } from './line.ts'
 import type { View } from './view.ts'
-import type { Share } from '../../cluster/tags/share.ts'
+import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** A surplus must last this long. Meanwhile the balancers put the new replicas into traffic. */
 const MARK_DELAY_MS = 1_000
@@ -21,7 +21,7 @@ interface Round {
   ids: number[]
   asks: number
   nextAskAtMs: number
-  readonly answers: Map<string, Share>
+  readonly answers: Map<string, LocalReplicas>
 }
 
 /** Follows one service while it has too many replicas. */
@@ -50,8 +50,8 @@ export class Surplus {
     return drains
   }
 
-  answered(id: number, host: string, share: Share): void {
-    if (this.#round?.ids.includes(id)) this.#round.answers.set(host, share)
+  answered(id: number, host: string, local: LocalReplicas): void {
+    if (this.#round?.ids.includes(id)) this.#round.answers.set(host, local)
   }
 
   reset(): void {
@@ -64,31 +64,31 @@ export class Surplus {
 function confirmedSurplus({ hosts, self, number, liveness, pass }: View, round: Round): number {
   const others = hosts.filter(host => host !== self)
   const isPatienceOver = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
-  const certain = sumOf(others, ({ name, share }) => {
-    const answer = round.answers.get(name) ?? (isPatienceOver ? share : undefined)
-    if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.share)) return 0
+  const certain = sumOf(others, ({ name, local }) => {
+    const answer = round.answers.get(name) ?? (isPatienceOver ? local : undefined)
+    if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.local)) return 0
     // A host that is back from a split answers before its servers get traffic again.
     return liveness.isDown(name)
       ? 0
-      : Math.max(0, Math.min(answer.serving - answer.marked, share.serving))
+      : Math.max(0, Math.min(answer.serving - answer.marked, local.serving))
   })
   const agreed = others
     .filter(({ name }) => !liveness.isSilent(name))
     .reduce(
-      (most, { name, share }) => Math.max(most, (round.answers.get(name) ?? share).number),
+      (most, { name, local }) => Math.max(most, (round.answers.get(name) ?? local).number),
       number,
     )
-  return self.share.serving + certain - agreed
+  return self.local.serving + certain - agreed
 }
 
 /** Asks only the hosts that hold up the drain. If all were asked for each lost packet, 50 would never all answer. */
 function askAgain({ service, hosts, self, number, pass }: View, round: Round): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
-  const holdsUp = ({ name, share }: Host) => {
+  const holdsUp = ({ name, local }: Host) => {
     const answer = round.answers.get(name)
-    if ((answer ?? share).number > number) return true
-    if (answer === undefined) return share.serving > 0
-    return answer.serving - answer.marked < share.serving || leaveRankOf(answer) !== leaveRankOf(share)
+    if ((answer ?? local).number > number) return true
+    if (answer === undefined) return local.serving > 0
+    return answer.serving - answer.marked < local.serving || leaveRankOf(answer) !== leaveRankOf(local)
   }
   const names = hosts.filter(host => host !== self && holdsUp(host)).map(host => host.name)
   if (names.length > 0) round.ids = [...round.ids.slice(-ASKS_MAX), pass.ask(service, names)]

@@ -1,5 +1,10 @@
 /** The things that placement decides by, and what it asks for. */
-import { type BalancerView, emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+import {
+  type BalancerView,
+  emptyLocalReplicas,
+  type Peer,
+  type LocalReplicas,
+} from '../../cluster/tags/local-replicas.ts'
 
 /** A replica on this host. */
 export interface Replica {
@@ -14,13 +19,13 @@ export interface Replica {
 
 /** A service with `scale` on this host. */
 export interface OwnService
-  extends Pick<Share, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated'> {
+  extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated'> {
   readonly name: string
   /** The number of the last complete deploy. 0: none. */
   readonly deploy: number
   /** How many more replicas the host can start now. */
   readonly room: number
-  /** See `Share`. Default 0. */
+  /** See `LocalReplicas`. Default 0. */
   readonly took?: number
   /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */
   readonly isDeploying?: boolean
@@ -54,8 +59,8 @@ export type Effect =
   /** Drains the replica if it serves. In the next `World` it must be `stopping`, or gone. */
   | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
   /**
-   * Asks nodes directly for their share as it is now. Each answer goes to `Placement.answered`.
-   * A node without the service answers with `emptyShare()`, which shows that it lives.
+   * Asks nodes directly for their current local replicas. Each answer goes to `Placement.answered`.
+   * A node without the service answers with `emptyLocalReplicas()`, which shows that it lives.
    */
   | {
       readonly kind: 'ask'
@@ -64,8 +69,8 @@ export type Effect =
       readonly hosts: readonly string[]
     }
 
-const SHARE_KEYS = Object.keys(emptyShare()) as (keyof Share)[]
+const LOCAL_REPLICAS_KEYS = Object.keys(emptyLocalReplicas()) as (keyof LocalReplicas)[]
 
-export function isSameShare(a: Share, b: Share | undefined): boolean {
-  return a === b || SHARE_KEYS.every(key => a[key] === b?.[key])
+export function isSameLocalReplicas(a: LocalReplicas, b: LocalReplicas | undefined): boolean {
+  return a === b || LOCAL_REPLICAS_KEYS.every(key => a[key] === b?.[key])
 }

@@ -1,6 +1,6 @@
 import type { Handlers, OutlierOpinion } from '../../cluster/api/index.ts'
 import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
-import { downTags, sharesIn } from '../../cluster/tags/index.ts'
+import { downTags, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { isListed, memberOf, type Source } from '../../balancer/pool/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
@@ -38,8 +38,8 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
   const announce = () => {
     const scaledPools = new Map(
       serf.members().flatMap(({ name, status, tags }) => {
-        const shares = status === 'alive' ? [...sharesIn(tags).values()] : []
-        return shares.length === 0 ? [] : [[name, shares.map(({ pool }) => pool)] as const]
+        const locals = status === 'alive' ? [...localReplicasIn(tags).values()] : []
+        return locals.length === 0 ? [] : [[name, locals.map(({ pool }) => pool)] as const]
       }),
     )
     const all = scaledPools.size > 0 || deps.hasOutliers() ? pools() : [] // a large pool takes time

@@ -1,9 +1,9 @@
 /**
- * scheduler: runs this host's share of the replicas of each service with `scale`. It shows `placement`
+ * scheduler: runs the local replicas of each service with `scale`. It shows `placement`
  * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
  */
 export { announceLosses, answerHosts } from './balancer-news.ts'
 export { CompleteDeploys, nextDeployNumber } from './deploy-numbers.ts'
 export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './room.ts'
-export { announceFirstShares, Scheduler } from './scheduler.ts'
+export { announceFirstReplicas, Scheduler } from './scheduler.ts'

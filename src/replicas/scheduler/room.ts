@@ -6,7 +6,7 @@ import {
   messageOf,
   type Timer,
 } from '../../base/tools/index.ts'
-import type { Obstacle } from '../../cluster/tags/share.ts'
+import type { Obstacle } from '../../cluster/tags/local-replicas.ts'
 import { hasFixedPort, type ServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
 
 /** Measures the memory of this host. */

@@ -3,7 +3,7 @@ import type { NodeTags } from '../../host/announce/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { Drains } from '../../balancer/drain/index.ts'
-import type { BalancerView, Peer, Share } from '../../cluster/tags/share.ts'
+import type { BalancerView, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { OwnService, Replica } from '../placement/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import {
@@ -87,9 +87,11 @@ export class ScaledService {
     return this.#image.problem ?? this.#lastFailure
   }
 
-  /** Returns the fields of this host's share that placement does not know. */
-  shareFacts({ isEmptied }: Share): Pick<Share, 'megabytes' | 'stopping' | 'concurrency'> {
-    // Only a drain of the host waits for them, and each change of the share is gossiped.
+  /** Returns the fields of `LocalReplicas` that placement does not know. */
+  factsToAnnounce({
+    isEmptied,
+  }: LocalReplicas): Pick<LocalReplicas, 'megabytes' | 'stopping' | 'concurrency'> {
+    // Only a drain of the host waits for them, and each change of the tag is gossiped.
     const stopping = isEmptied ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
     return {
       megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
@@ -130,12 +132,12 @@ export class ScaledService {
   observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
     const { clock, serf, tags, state, drains, completeDeploys } = this.#deps
     const { name, pool, scale } = this.template
-    const knowsRing = peers.some(({ shares }) => shares.has(name)) && !state.isBehind()
+    const knowsRing = peers.some(({ locals }) => locals.has(name)) && !state.isBehind()
     this.version.follow(completeDeploys.numberOf(name), knowsRing, clock.wallMs())
     const instances = this.instances()
-    const serving = aliveShares(peers, name).filter(share => share.serving > 0)
+    const serving = aliveHosts(peers, name).filter(local => local.serving > 0)
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
-    const heardBytes = MIB * Math.max(0, ...serving.map(share => share.megabytes))
+    const heardBytes = MIB * Math.max(0, ...serving.map(local => local.megabytes))
     this.#heardBytes = isMeasuring || heardBytes === 0 ? undefined : heardBytes
     // An operator may want to look into a replica that is out of traffic. It runs on, and does not count.
     const counted = instances.filter(status => status.isSurplus || !drains.hasInstance(status))
@@ -183,7 +185,7 @@ export class ScaledService {
     const drain = drains.ofHost(serf.local().name, pool)
     if (drain === undefined || drain.forced) return drain !== undefined
     return peers.some(
-      peer => peer.status === 'alive' && peer.shares.has(name) && !drains.ofHost(peer.name, pool),
+      peer => peer.status === 'alive' && peer.locals.has(name) && !drains.ofHost(peer.name, pool),
     )
   }
 
@@ -199,19 +201,20 @@ export class ScaledService {
   }
 }
 
-/** Returns the shares of the other alive hosts that can keep or take replicas of a service. */
-export function stayingShares(peers: readonly Peer[], service: string): Share[] {
-  return aliveShares(peers, service).filter(({ isEmptied }) => !isEmptied)
+/** Returns the local replicas of the other alive hosts that can keep or take replicas of a service. */
+export function stayingHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
+  return aliveHosts(peers, service).filter(({ isEmptied }) => !isEmptied)
 }
 
-function aliveShares(peers: readonly Peer[], service: string): Share[] {
-  return peers.flatMap(({ status, shares }) => (status === 'alive' ? (shares.get(service) ?? []) : []))
+function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
+  return peers.flatMap(({ status, locals }) => (status === 'alive' ? (locals.get(service) ?? []) : []))
 }
 
 /** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
-export function isHandingOver(own: Share, others: readonly Share[]): boolean {
+export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   // A barred host announces no room, but it starts a replica that no other host can take.
-  const isLastResort = ({ obstacle, failed }: Share) => obstacle === 'starts-fail' && failed === 0
+  const isLastResort = ({ obstacle, failed }: LocalReplicas) =>
+    obstacle === 'starts-fail' && failed === 0
   const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0 || others.some(isLastResort)
   return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.number)
 }

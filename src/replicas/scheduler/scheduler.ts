@@ -10,7 +10,13 @@ import {
   sumOf,
   TickTimer,
 } from '../../base/tools/index.ts'
-import { balancerViewIn, peerOf, parseShare, shareText, shareTags } from '../../cluster/tags/index.ts'
+import {
+  balancerViewIn,
+  peerOf,
+  parseLocalReplicas,
+  localReplicasText,
+  localReplicasTags,
+} from '../../cluster/tags/index.ts'
 import type { Call, Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
@@ -23,7 +29,7 @@ import {
   readSavedPlacement,
   type World,
 } from '../placement/index.ts'
-import { emptyShare, type Peer, type Share } from '../../cluster/tags/share.ts'
+import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
@@ -31,7 +37,7 @@ import { CompleteDeploys } from './deploy-numbers.ts'
 import { InTraffic } from './in-traffic.ts'
 import type { HostMemory, Problem } from './room.ts'
 import { SavedReplicas } from './saved.ts'
-import { isHandingOver, ScaledService, stayingShares, type Template } from './scaled-service.ts'
+import { isHandingOver, ScaledService, stayingHosts, type Template } from './scaled-service.ts'
 import { toSentence } from './sentences.ts'
 
 interface SchedulerDeps {
@@ -56,11 +62,11 @@ interface SchedulerDeps {
 }
 
 /**
- * Asks a host for its share of a service as it is now. The request is the service's name. This is a query,
+ * Asks a host for its current local replicas of a service. The request is the service's name. This is a query,
  * because a short silence counts as a sign of death, and a TLS handshake can take as long.
  */
-const SHARE_CALL: Call<string, string> = {
-  name: 'share',
+const LOCAL_REPLICAS_CALL: Call<string, string> = {
+  name: 'local-replicas',
   request: z.string().refine(isPoolName),
   answer: z.string(),
   timeoutMs: 1_000,
@@ -75,13 +81,13 @@ const MEASURE_MS = 30_000
 const FIRST_MEASURE_MS = 2_000
 
 /** Announces the replicas that an earlier agent has left, so that the node's first message has them. */
-export function announceFirstShares(supervisor: Supervisor, tags: NodeTags): void {
-  const shares = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
+export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): void {
+  const locals = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
     const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
     const serving = new Set(running.map(status => status.name)).size
-    return [name, emptyShare({ min, max, pool, serving })] as const
+    return [name, emptyLocalReplicas({ min, max, pool, serving })] as const
   })
-  announce(tags, shares)
+  announce(tags, locals)
 }
 
 /** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
@@ -100,7 +106,7 @@ export class Scheduler {
   #saved: SavedReplicas | undefined
   #savedJson = ''
   #written: Promise<void> = Promise.resolve()
-  #shares: ReadonlyMap<string, Share> = new Map()
+  #locals: ReadonlyMap<string, LocalReplicas> = new Map()
   #peers: readonly Peer[] = []
   #lastPassMs: number | undefined
   #nextMeasureMs = 0
@@ -150,7 +156,9 @@ export class Scheduler {
     scope.defer(overrides.onChange(wake))
     scope.defer(scheduler.#drains.onChange(wake))
     scope.defer(scheduler.#completeDeploys.onChange(wake))
-    scope.defer(peers.answer(SHARE_CALL, service => scheduler.#answer(service)?.then(shareText)))
+    scope.defer(
+      peers.answer(LOCAL_REPLICAS_CALL, service => scheduler.#answer(service)?.then(localReplicasText)),
+    )
     scheduler.#pass()
     return scheduler
   }
@@ -167,7 +175,7 @@ export class Scheduler {
 
   /** Says for which services this host starts no more replicas, and why. */
   problems(): Problem[] {
-    return [...this.#shares].flatMap(([service, { obstacle }]) => {
+    return [...this.#locals].flatMap(([service, { obstacle }]) => {
       const hasDetail = obstacle === 'no-image' || obstacle === 'starts-fail'
       const detail = hasDetail ? this.#services.get(service)?.detail : undefined
       return obstacle === undefined ? [] : { service, obstacle, detail }
@@ -197,7 +205,7 @@ export class Scheduler {
    * just started. @returns the name of the new replica
    */
   async takeReplica(service: string, signal?: AbortSignal): Promise<string | undefined> {
-    const isSettled = () => this.#isStopped || this.#shares.get(service)?.isSettling !== true
+    const isSettled = () => this.#isStopped || this.#locals.get(service)?.isSettling !== true
     if (!isSettled()) {
       const { promise, resolve } = deferred()
       const stopChecking = this.#passes.add(() => isSettled() && resolve())
@@ -212,8 +220,8 @@ export class Scheduler {
     return names().find(name => !before.includes(name))
   }
 
-  shareOf(service: string): Share | undefined {
-    return this.#shares.get(service)
+  localReplicasOf(service: string): LocalReplicas | undefined {
+    return this.#locals.get(service)
   }
 
   /**
@@ -242,7 +250,7 @@ export class Scheduler {
     signal.addEventListener('abort', check, { once: true })
     await promise
     stopChecking()
-    const left = services.filter(name => (this.#shares.get(name)?.serving ?? 0) > 0)
+    const left = services.filter(name => (this.#locals.get(name)?.serving ?? 0) > 0)
     if (left.length > 0)
       log.warn({ services: left }, 'some replicas stop before another host has replaced them')
   }
@@ -264,17 +272,17 @@ export class Scheduler {
     if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
     this.#peers = this.#observePeers()
     let decision = this.#placement.decide(this.#observe(), clock.nowMs())
-    // The share must tell about a start or a stop before anybody can ask for it.
+    // The local replicas must tell about a start or a stop before anybody can ask for it.
     while (decision.effects.map(effect => this.#perform(effect)).includes(true))
       decision = this.#placement.decide(this.#observe(), clock.nowMs())
-    this.#measureIfDue(decision.shares)
-    this.#shares = new Map(
-      [...decision.shares].map(([name, share]) => [
+    this.#measureIfDue(decision.locals)
+    this.#locals = new Map(
+      [...decision.locals].map(([name, local]) => [
         name,
-        { ...share, ...this.#services.get(name)?.shareFacts(share) },
+        { ...local, ...this.#services.get(name)?.factsToAnnounce(local) },
       ]),
     )
-    announce(tags, [...this.#shares])
+    announce(tags, [...this.#locals])
     this.#makeRoomIfNeeded()
     this.#allowRemovingIfSafe()
     this.#save()
@@ -325,7 +333,7 @@ export class Scheduler {
     if (hasSlept || (this.#isAlone && !isAlone)) this.#placement.wasAway(clock.nowMs())
     this.#isAlone = isAlone
     if (peers.length > 0)
-      this.#hasKnownPeers = count('left') < peers.length || peers.some(({ shares }) => shares.size > 0)
+      this.#hasKnownPeers = count('left') < peers.length || peers.some(({ locals }) => locals.size > 0)
     return peers
   }
 
@@ -386,45 +394,45 @@ export class Scheduler {
 
   async #ask({ id, service, hosts }: Extract<Effect, { kind: 'ask' }>): Promise<void> {
     const { clock, peers } = this.#deps
-    const tell = (host: string, share: Share) => {
-      this.#placement.answered(id, host, share, clock.nowMs())
+    const tell = (host: string, local: LocalReplicas) => {
+      this.#placement.answered(id, host, local, clock.nowMs())
       this.wake()
     }
     let counted: ReturnType<InTraffic['ask']> | undefined
-    const onAnswer = (host: string, share: Share) => {
-      const { pool, marked = 0 } = this.#shares.get(service) ?? {}
-      if (pool === undefined || marked === 0) return tell(host, share)
+    const onAnswer = (host: string, local: LocalReplicas) => {
+      const { pool, marked = 0 } = this.#locals.get(service) ?? {}
+      if (pool === undefined || marked === 0) return tell(host, local)
       // A drain may rely only on replicas that get traffic. But placement must hear at once that the host lives.
-      tell(host, { ...share, serving: 0 })
+      tell(host, { ...local, serving: 0 })
       counted ??= this.#inTraffic.ask(pool)
       void counted.then(countOf =>
-        tell(host, { ...share, serving: Math.min(share.serving, countOf(host)) }),
+        tell(host, { ...local, serving: Math.min(local.serving, countOf(host)) }),
       )
     }
-    await peers.askNodes(SHARE_CALL, hosts, service, (host, text) => {
-      const share = parseShare(text)
-      if (share !== undefined) onAnswer(host, share)
+    await peers.askNodes(LOCAL_REPLICAS_CALL, hosts, service, (host, text) => {
+      const local = parseLocalReplicas(text)
+      if (local !== undefined) onAnswer(host, local)
     })
   }
 
-  #answer(service: string): Promise<Share> | undefined {
+  #answer(service: string): Promise<LocalReplicas> | undefined {
     // Hosts also ask balancers. They take a silent balancer for dead, and ignore which servers it has up.
-    if (!this.#services.has(service)) return Promise.resolve(emptyShare())
+    if (!this.#services.has(service)) return Promise.resolve(emptyLocalReplicas())
     this.#pass()
-    const share = this.#shares.get(service)
-    return share && Promise.resolve(share)
+    const local = this.#locals.get(service)
+    return local && Promise.resolve(local)
   }
 
   #isHandingOver(service: string): boolean {
-    const own = this.#shares.get(service)
-    return own !== undefined && isHandingOver(own, stayingShares(this.#peers, service))
+    const own = this.#locals.get(service)
+    return own !== undefined && isHandingOver(own, stayingHosts(this.#peers, service))
   }
 
   /** Without this, each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
   #keepBelowMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
     if (pool === undefined || scale === undefined) return
-    const others = stayingShares(this.#peers, service)
+    const others = stayingHosts(this.#peers, service)
     this.#deps.supervisor.hurryAbove(
       service,
       scale.max - sumOf(others, 'serving') - sumOf(others, 'starting'),
@@ -433,26 +441,26 @@ export class Scheduler {
 
   /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
   #makeRoomIfNeeded(): void {
-    for (const [service, own] of this.#shares) {
+    for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue
-      const shares = [own, ...stayingShares(this.#peers, service)]
-      const isShort = sumOf(shares, 'serving') + sumOf(shares, 'starting') < own.number
-      if (isShort && !own.isEmptied && sumOf(shares, 'room') === 0) this.#deps.supervisor.hurry(service)
+      const locals = [own, ...stayingHosts(this.#peers, service)]
+      const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.number
+      if (isShort && !own.isEmptied && sumOf(locals, 'room') === 0) this.#deps.supervisor.hurry(service)
     }
   }
 
   #allowRemovingIfSafe(): void {
     const services = [...this.#services.values()]
     for (const service of services) {
-      const shares = [
-        this.#shares.get(service.name) ?? [],
-        stayingShares(this.#peers, service.name),
+      const locals = [
+        this.#locals.get(service.name) ?? [],
+        stayingHosts(this.#peers, service.name),
       ].flat()
       const [serving, coming] = [
-        sumOf(shares, 'serving'),
-        sumOf(shares, 'starting') + sumOf(shares, 'room'),
+        sumOf(locals, 'serving'),
+        sumOf(locals, 'starting') + sumOf(locals, 'room'),
       ]
-      if (serving >= (shares[0]?.number ?? 0) || (serving > 0 && coming === 0))
+      if (serving >= (locals[0]?.number ?? 0) || (serving > 0 && coming === 0))
         this.#placed.add(service)
     }
     const isSafe = (service: ScaledService) =>
@@ -460,14 +468,14 @@ export class Scheduler {
     if (services.every(isSafe)) this.#deps.supervisor.allowRemoving()
   }
 
-  #measureIfDue(shares: ReadonlyMap<string, Share>): void {
+  #measureIfDue(locals: ReadonlyMap<string, LocalReplicas>): void {
     const { clock, memory, log } = this.#deps
-    const hasNewReplica = [...shares].some(
-      ([name, { serving }]) => serving > (this.#shares.get(name)?.serving ?? 0),
+    const hasNewReplica = [...locals].some(
+      ([name, { serving }]) => serving > (this.#locals.get(name)?.serving ?? 0),
     )
     if (hasNewReplica)
       this.#nextMeasureMs = Math.min(this.#nextMeasureMs, clock.nowMs() + FIRST_MEASURE_MS)
-    if (clock.nowMs() < this.#nextMeasureMs || sumOf([...shares.values()], 'serving') === 0) return
+    if (clock.nowMs() < this.#nextMeasureMs || sumOf([...locals.values()], 'serving') === 0) return
     this.#nextMeasureMs = clock.nowMs() + MEASURE_MS
     const note = (measured: Awaited<ReturnType<HostMemory['byInstance']>>) => {
       for (const service of this.#services.values()) service.noteMemory(measured)
@@ -511,9 +519,14 @@ function templatesOf(supervisor: Supervisor): Template[] {
   return supervisor.wanted('configuration').filter((spec): spec is Template => spec.scale !== undefined)
 }
 
-function announce(tags: NodeTags, shares: readonly (readonly [service: string, Share])[]): void {
+function announce(
+  tags: NodeTags,
+  locals: readonly (readonly [service: string, LocalReplicas])[],
+): void {
   tags.setScaleTags(
-    'shares',
-    Object.fromEntries(shares.flatMap(([name, share]) => Object.entries(shareTags(name, share)))),
+    'local-replicas',
+    Object.fromEntries(
+      locals.flatMap(([name, local]) => Object.entries(localReplicasTags(name, local))),
+    ),
   )
 }

@@ -41,7 +41,7 @@ function placementCause(cause: Cause | undefined): string | undefined {
     case 'host-outdated':
       return say`${cause.host} has missed a deploy`
     case 'rebalance':
-      return 'the hosts even out their shares'
+      return 'the hosts even out their replicas'
     case 'starts-fail':
       return 'a replica fails again and again'
     case 'not-needed':

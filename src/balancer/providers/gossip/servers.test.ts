@@ -17,9 +17,9 @@ test('a server that its member has withdrawn counts as left as soon as the membe
 
 test('the servers of a host that has missed a deploy are outdated before the host knows it', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
-  const outdatedOf = (complete: number, ...shares: string[]) => {
-    const members = shares.map((share, index) => {
-      const tags = { 'pool.web': '3000', 'scale.web': `a2b2r1${share}@` }
+  const outdatedOf = (complete: number, ...locals: string[]) => {
+    const members = locals.map((local, index) => {
+      const tags = { 'pool.web': '3000', 'scale.web': `a2b2r1${local}@` }
       return { name: `web-${index + 1}`, ip: `10.0.0.${index + 1}`, tags, status: 'alive' }
     })
     const servers = view.serversOf(members as unknown as SerfMember[], () => complete)

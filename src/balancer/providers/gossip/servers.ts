@@ -7,7 +7,7 @@ import {
   isHostLocal,
   readEndpoints,
   serverName,
-  sharesIn,
+  localReplicasIn,
   usesPortOfPool,
 } from '../../../cluster/tags/index.ts'
 
@@ -77,13 +77,17 @@ export class ServerView {
   /** A host that comes back still has its old tags. So its servers are known as outdated before it knows that itself. */
   #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(({ name, tags }) =>
-      [...sharesIn(tags)].map(([service, share]) => ({ service, share, key: `${name} ${share.pool}` })),
+      [...localReplicasIn(tags)].map(([service, local]) => ({
+        service,
+        local,
+        key: `${name} ${local.pool}`,
+      })),
     )
     // An agent that has just started has not told its version yet, so its host stays as it was.
-    const outdated = all.filter(({ service, share, key }) =>
-      share.took === 0
+    const outdated = all.filter(({ service, local, key }) =>
+      local.took === 0
         ? this.#outdated.has(key)
-        : share.isOutdated || share.took < completeDeployOf(service),
+        : local.isOutdated || local.took < completeDeployOf(service),
     )
     this.#outdated = new Set(outdated.map(({ key }) => key))
   }

@@ -10,14 +10,18 @@ import {
   withFacts,
 } from '../../../../test/support/sample-facts.ts'
 import { isAtLeast, MISSING } from '../../../base/tools/index.ts'
-import { shareTags } from '../../../cluster/tags/index.ts'
-import { emptyShare, type Peer, type Share } from '../../../cluster/tags/share.ts'
+import { localReplicasTags } from '../../../cluster/tags/index.ts'
+import {
+  emptyLocalReplicas,
+  type Peer,
+  type LocalReplicas,
+} from '../../../cluster/tags/local-replicas.ts'
 import type { Demand } from '../../../replicas/autoscaler/index.ts'
 import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
 import { causeOf, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf, sleepingPools } from './alerts.ts'
 
-const SHARE = emptyShare({ min: 3, max: 12, pool: 'web', number: 5, room: 1 })
+const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', number: 5, room: 1 })
 const DEMAND: Demand = {
   pool: 'web',
   service: 'web',
@@ -32,9 +36,9 @@ const DEMAND: Demand = {
 }
 
 interface Ring {
-  readonly a?: Partial<Share>
-  readonly b?: Partial<Share> & { readonly status?: 'failed' }
-  readonly both?: Partial<Share>
+  readonly a?: Partial<LocalReplicas>
+  readonly b?: Partial<LocalReplicas> & { readonly status?: 'failed' }
+  readonly both?: Partial<LocalReplicas>
   /** Null: no balancer is alive. */
   readonly demand?: Partial<Demand> | null
   readonly override?: number
@@ -44,20 +48,20 @@ interface Ring {
 /** The facts of `muster why web` on lb-1. The hosts a and b have three and two replicas. */
 function factsOf(ring: Ring) {
   const demands = ring.demand === null ? [] : [{ ...DEMAND, ...ring.demand }]
-  const host = (name: string, share: Share, status: Peer['status'] = 'alive') => ({
+  const host = (name: string, local: LocalReplicas, status: Peer['status'] = 'alive') => ({
     name,
     status,
-    shares: new Map([['web', share]]),
+    locals: new Map([['web', local]]),
     balancer: undefined,
-    tags: { 'pool.web': '', ...shareTags('web', share) },
+    tags: { 'pool.web': '', ...localReplicasTags('web', local) },
   })
   const hosts = [
-    host('a', { ...SHARE, serving: 3, ...ring.both, ...ring.a }),
-    host('b', { ...SHARE, serving: 2, ...ring.both, ...ring.b }, ring.b?.status),
+    host('a', { ...LOCAL, serving: 3, ...ring.both, ...ring.a }),
+    host('b', { ...LOCAL, serving: 2, ...ring.both, ...ring.b }, ring.b?.status),
   ]
   const balancers = demands.map(({ wanted }): Peer => {
     const balancer = { wanted: new Map([['web', wanted]]), isDown: () => false }
-    return { name: 'lb-1', status: 'alive', shares: new Map(), balancer }
+    return { name: 'lb-1', status: 'alive', locals: new Map(), balancer }
   })
   return withFacts({
     searchTerm: 'web',
@@ -76,7 +80,7 @@ function factsOf(ring: Ring) {
 }
 
 const doctorOn = (ring: Ring) => alertsOf({ ...factsOf(ring), searchTerm: undefined })
-const without = (obstacle: Share['obstacle']) => ({ room: 0, obstacle })
+const without = (obstacle: LocalReplicas['obstacle']) => ({ room: 0, obstacle })
 const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
 

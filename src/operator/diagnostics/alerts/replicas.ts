@@ -1,6 +1,6 @@
 /** Answers the questions about replicas that rules and sentences share. */
 import { sumOf } from '../../../base/tools/index.ts'
-import type { Obstacle } from '../../../cluster/tags/share.ts'
+import type { Obstacle } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandTrouble, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 

@@ -1,6 +1,6 @@
 import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.ts'
 import { groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
-import { isBalancer, mayHaveServers, sharesIn } from '../../../cluster/tags/index.ts'
+import { isBalancer, mayHaveServers, localReplicasIn } from '../../../cluster/tags/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
 import { sortedByName } from '../alerts/groups.ts'
@@ -40,7 +40,7 @@ export class Hosts {
       const { name, ip, status, tags } = member
       const servers = serversOf.get(name) ?? []
       const ready = servers.filter(({ state }) => state === 'ready').length
-      const isServer = servers.length > 0 || mayHaveServers(tags) || sharesIn(tags).size > 0
+      const isServer = servers.length > 0 || mayHaveServers(tags) || localReplicasIn(tags).size > 0
       const role = isBalancer(tags) ? 'balancer' : isServer ? 'server' : 'member'
       return {
         name,

@@ -1,7 +1,7 @@
 import type { HostFacts, HostServiceFacts } from '../../../cluster/api/index.ts'
 import { backoffMs, type Clock } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { poolsIn, sharesIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
+import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
 import { unreadyPool } from '../alerts/cases.ts'
 import { isWell } from '../alerts/facts.ts'
@@ -180,7 +180,7 @@ export class OtherAgents {
 
 /** A member without a tag such as `pool.web` or `scale.web` serves no pool, or does not run Muster. */
 export function runsServices({ status, tags }: SerfMember): boolean {
-  return status === 'alive' && (poolsIn(tags).length > 0 || sharesIn(tags).size > 0)
+  return status === 'alive' && (poolsIn(tags).length > 0 || localReplicasIn(tags).size > 0)
 }
 
 /** Tags are newer than an answer. So a service is left out if the answer calls it ready, and the tags do not. */

@@ -7,7 +7,7 @@ import {
   toNamedServer,
 } from '../../../balancer/pool/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { poolsIn, readEndpoints, sharesIn } from '../../../cluster/tags/index.ts'
+import { poolsIn, readEndpoints, localReplicasIn } from '../../../cluster/tags/index.ts'
 
 /** True if the search term means the server or its pool. An undefined term means all servers. */
 export function matchesServer(searchTerm: string | undefined, server: NamedServer): boolean {
@@ -20,7 +20,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
   if ([name, ip, formatAddress(member)].includes(searchTerm)) return true
   // A member without a ready service has no endpoints, but keeps the tag of its pool.
   const pool = searchTerm.replace(`/${name}`, '') // from `POOL` or `POOL/MEMBER`
-  if (poolsIn(tags).includes(pool) || sharesIn(tags).has(searchTerm)) return true
+  if (poolsIn(tags).includes(pool) || localReplicasIn(tags).has(searchTerm)) return true
   const { endpoints } = readEndpoints(tags, defaultPool)
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }

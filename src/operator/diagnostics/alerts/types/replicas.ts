@@ -10,7 +10,7 @@ import {
   say,
   shell,
 } from '../../../../base/tools/index.ts'
-import type { Obstacle } from '../../../../cluster/tags/share.ts'
+import type { Obstacle } from '../../../../cluster/tags/local-replicas.ts'
 import {
   type ReplicaHost,
   type Replicas,

@@ -7,8 +7,8 @@
 export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
-/** A host's announcement about one of its services. */
-export interface Share {
+/** The replicas of one service on one host, as the host announces them in its tag. */
+export interface LocalReplicas {
   /** The limits in this host's settings. */
   readonly min: number
   readonly max: number
@@ -48,8 +48,8 @@ export interface Share {
   readonly vetoesMove: boolean
 }
 
-/** Returns the share of a host that runs nothing and has no room, with the given fields changed. */
-export function emptyShare(fields: Partial<Share> = {}): Share {
+/** Returns the local replicas of a host that runs nothing and has no room, with the given fields changed. */
+export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalReplicas {
   return {
     min: 0,
     max: 0,
@@ -80,7 +80,7 @@ export interface Peer {
   /** By gossip. A suspected member is still alive. */
   readonly status: 'alive' | 'failed' | 'left'
   /** By the name of the service. */
-  readonly shares: ReadonlyMap<string, Share>
+  readonly locals: ReadonlyMap<string, LocalReplicas>
   /** Undefined if the member is no balancer. */
   readonly balancer: BalancerView | undefined
 }
