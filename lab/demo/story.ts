@@ -124,7 +124,10 @@ class Story {
       await this.#pause(1000)
     }
     await this.#pause(PAUSE_MS)
-    await this.#sayStatus('too few replicas were added', ({ report }) => report.number >= BUSY_REPLICAS)
+    await this.#sayStatus(
+      'too few replicas were added',
+      ({ report }) => report.desired >= BUSY_REPLICAS,
+    )
   }
 
   async #killHost(load: Load): Promise<void> {
@@ -149,7 +152,7 @@ class Story {
   async #fall(load: Load): Promise<void> {
     this.#say(`The traffic falls to ${CALM_PER_SECOND} requests/s.`)
     load.rateFactor = 1
-    await this.#sayStatus('the replicas did not go', ({ report }) => report.number === SCALE.min)
+    await this.#sayStatus('the replicas did not go', ({ report }) => report.desired === SCALE.min)
   }
 
   #say(sentence: string): void {
@@ -162,7 +165,7 @@ class Story {
     this.#narrator.say('status', `${report.sentence} ${placesOf(report.hosts)}.`)
   }
 
-  /** Waits until `isSo` holds and the number in force is in traffic. Retells the histories meanwhile. */
+  /** Waits until `isSo` holds and the desired replicas are in traffic. Retells the histories meanwhile. */
   #until(failure: string, isSo: (replicas: Replicas) => boolean): Promise<Replicas> {
     return this.#poll(failure, async () => {
       const replicas = await this.#ring.replicas()
@@ -200,7 +203,7 @@ class Story {
 }
 
 function isComplete({ report, inTraffic }: Replicas): boolean {
-  return inTraffic.length === report.number && report.serving === report.number
+  return inTraffic.length === report.desired && report.serving === report.desired
 }
 
 function resultOf({ sent, lost, doubled, unknown }: LoadStats): string[] {

@@ -59,7 +59,7 @@ export class Fleet implements FleetPart {
   }
 
   /** Returns N. */
-  numberOf({ pool, min }: Service): number {
+  desiredOf({ pool, min }: Service): number {
     return this.wanted.get(pool ?? '') ?? min
   }
 
@@ -74,7 +74,7 @@ export class Fleet implements FleetPart {
       const hosts = this.hosts.filter(host => host.replicas.of(service.name).length > 0)
       const all = hosts.flatMap(host => host.replicas.of(service.name))
       return (
-        all.length === this.numberOf(service) &&
+        all.length === this.desiredOf(service) &&
         all.every(({ state }) => state === 'serving') &&
         hosts.every(host => !host.isEmptied && !host.isOutdated)
       )
@@ -112,10 +112,13 @@ export class Fleet implements FleetPart {
     this.#losses = this.#losses.filter(({ atMs }) => atMs > this.clock.nowMs() - UNKNOWN_LOSS_MS)
     const service = this.config.services.find(candidate => candidate.name === name)
     assert(service !== undefined, `${name} is a service`)
-    const number = Math.min(this.numberOf(service), machine.agent?.locals.get(name)?.number ?? Infinity)
+    const desired = Math.min(
+      this.desiredOf(service),
+      machine.agent?.locals.get(name)?.desired ?? Infinity,
+    )
     const left = this.serving(name)
-    if (left + this.#losses.filter(loss => loss.service === name).length >= number) return
-    this.noteViolation(`a drain on ${machine.name} left ${left} of ${number} replicas of ${name}`)
+    if (left + this.#losses.filter(loss => loss.service === name).length >= desired) return
+    this.noteViolation(`a drain on ${machine.name} left ${left} of ${desired} replicas of ${name}`)
   }
 
   noteViolation(sentence: string): void {

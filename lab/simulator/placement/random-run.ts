@@ -141,12 +141,12 @@ function seeEachOther(fleet: Fleet): boolean {
 
 /** Returns a function that notes if a service has fewer replicas than both its N of now, and its N of then. */
 function floorCheck(fleet: Fleet): (event: EventName | undefined) => true {
-  const before = new Map(fleet.config.services.map(service => [service, fleet.numberOf(service)]))
+  const before = new Map(fleet.config.services.map(service => [service, fleet.desiredOf(service)]))
   return event => {
-    for (const [service, number] of before) {
+    for (const [service, desired] of before) {
       const serving = fleet.serving(service.name)
-      if (serving >= Math.min(number, fleet.numberOf(service))) continue
-      fleet.noteViolation(`"${event}" left ${serving} of ${number} replicas of ${service.name}`)
+      if (serving >= Math.min(desired, fleet.desiredOf(service))) continue
+      fleet.noteViolation(`"${event}" left ${serving} of ${desired} replicas of ${service.name}`)
       before.delete(service)
     }
     return true
@@ -156,7 +156,7 @@ function floorCheck(fleet: Fleet): (event: EventName | undefined) => true {
 function describe(fleet: Fleet): string {
   const services = fleet.config.services.map(
     service =>
-      `${service.name} has ${fleet.serving(service.name)} of ${fleet.numberOf(service)} replicas`,
+      `${service.name} has ${fleet.serving(service.name)} of ${fleet.desiredOf(service)} replicas`,
   )
   return [...services, fleet.ring.discord() ?? []].flat().join('; ')
 }

@@ -31,7 +31,7 @@ export function remainingReplicas(
       // A host that has just started does not know its room yet.
       const hasRoom = staying.some(({ room, obstacle }) => room > 0 || obstacle === undefined)
       const count = local.serving + local.starting
-      return { service, pool: local.pool, count, hasOtherPlace: hasRoom || replicas >= local.number }
+      return { service, pool: local.pool, count, hasOtherPlace: hasRoom || replicas >= local.desired }
     })
 }
 

@@ -16,7 +16,7 @@ export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interru
 
 export interface ScaleGoal {
   readonly name: string
-  /** Undefined: the number that is in force, whichever it is. */
+  /** Undefined: the desired replicas, however many they are. */
   readonly number?: number | undefined
 }
 
@@ -40,9 +40,9 @@ export async function waitForNumber(
   const findEnd = async (): Promise<ScaleEnd | undefined> => {
     const next = await stateOf(socket, goal.name, signal)
     state = next ?? state
-    if (next !== undefined && goal.number !== undefined && next.number !== goal.number)
+    if (next !== undefined && goal.number !== undefined && next.desired !== goal.number)
       return 'overruled'
-    if (next !== undefined && next.serving === next.number && next.starting === 0) return 'done'
+    if (next !== undefined && next.serving === next.desired && next.starting === 0) return 'done'
     if (next?.isBlocked !== true) movingAtMs = systemClock.nowMs()
     if (systemClock.nowMs() - movingAtMs >= BLOCKED_MS) return 'blocked'
     const progress =
@@ -55,9 +55,9 @@ export async function waitForNumber(
   return { end: end ?? (signal.aborted ? 'interrupted' : 'timed-out'), state }
 }
 
-function progressText({ serving, starting, number }: ScaleState): string {
-  if (serving > number) return `${serving} serving, ${serving - number} to be drained`
-  return `${serving} of ${number} serving${starting > 0 ? `, ${starting} starting` : ''}`
+function progressText({ serving, starting, desired }: ScaleState): string {
+  if (serving > desired) return `${serving} serving, ${serving - desired} to be drained`
+  return `${serving} of ${desired} serving${starting > 0 ? `, ${starting} starting` : ''}`
 }
 
 /** Returns undefined while the agent is away, or does not know the ring yet. */

@@ -142,9 +142,9 @@ function replicaMetrics({ scale = [] }: HealthReport): string[] {
   )
   return [
     metric(
-      'replicas_wanted',
-      'The number of replicas that is in force.',
-      byService(({ number }) => number),
+      'replicas_desired',
+      'The number of replicas that should run.',
+      byService(({ desired }) => desired),
     ),
     metric(
       'replicas_serving',

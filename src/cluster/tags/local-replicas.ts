@@ -14,8 +14,8 @@ export interface LocalReplicas {
   readonly max: number
   /** Undefined for a worker. */
   readonly pool: string | undefined
-  /** The number in force, as this host knows it. */
-  readonly number: number
+  /** How many replicas the whole ring should run, as far as this host knows. */
+  readonly desired: number
   /** The replicas that are ready, and not draining. */
   readonly serving: number
   /** The replicas that are starting, and are counted on. */
@@ -40,7 +40,7 @@ export interface LocalReplicas {
   readonly megabytes: number
   /** The requests that a replica works on at once, for balancers. 0: no limit. The scheduler sets it. */
   readonly concurrency: number
-  /** The host has just booted or woken up, and decides nothing yet. Its `number` may be old. */
+  /** The host has just booted or woken up, and decides nothing yet. Its `desired` may be old. */
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
   readonly isUnstable: boolean
@@ -54,7 +54,7 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
     min: 0,
     max: 0,
     pool: undefined,
-    number: 0,
+    desired: 0,
     serving: 0,
     starting: 0,
     failed: 0,

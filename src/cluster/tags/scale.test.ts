@@ -13,7 +13,7 @@ const anyLocalReplicas = fc
   .record<LocalReplicas>({
     min: inRing,
     max: inRing,
-    number: inRing,
+    desired: inRing,
     pool: fc.constantFrom(undefined, 'web', 'shop-2'),
     serving: onHost,
     starting: onHost,
@@ -43,7 +43,7 @@ test('local replicas are read from their tag as they were written', () => {
 })
 
 test('a host at rest has a short tag', () => {
-  const local = emptyLocalReplicas({ min: 3, max: 12, number: 5, serving: 2, room: 1, pool: 'web' })
+  const local = emptyLocalReplicas({ min: 3, max: 12, desired: 5, serving: 2, room: 1, pool: 'web' })
 
   expect(localReplicasTags('web', local)).toEqual({ 'scale.web': 'a3b12n5r2f1@' })
 })
@@ -63,7 +63,7 @@ test('a forged tag is left out, or gives local replicas within the limits', () =
       expect(Math.max(local.serving, local.starting, local.failed, local.marked)).toBeLessThanOrEqual(
         HOST_REPLICAS_MAX,
       )
-      expect(Math.max(local.min, local.max, local.number)).toBeLessThanOrEqual(REPLICAS_MAX)
+      expect(Math.max(local.min, local.max, local.desired)).toBeLessThanOrEqual(REPLICAS_MAX)
     }),
     { numRuns: 1_000 },
   )

@@ -19,7 +19,7 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 const NUMBERS = {
   min: ['a', REPLICAS_MAX],
   max: ['b', REPLICAS_MAX],
-  number: ['n', REPLICAS_MAX],
+  desired: ['n', REPLICAS_MAX],
   serving: ['r', HOST_REPLICAS_MAX],
   starting: ['s', HOST_REPLICAS_MAX],
   failed: ['c', HOST_REPLICAS_MAX],
@@ -117,7 +117,7 @@ function readLocalReplicas(service: string, value: string): LocalReplicas | unde
 
 /** Returns a balancer's tag such as `muster.wanted=web:5,api:2`. @param wanted by pool */
 export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
-  const value = [...wanted].map(([pool, number]) => `${pool}:${number}`).join(',')
+  const value = [...wanted].map(([pool, count]) => `${pool}:${count}`).join(',')
   return value === '' ? {} : { [WANTED_TAG]: value }
 }
 
@@ -137,7 +137,7 @@ export function balancerViewIn(tags: Tags): BalancerView | undefined {
   const down = tags[DOWN_TAG]?.split(',')
   return {
     wanted: new Map(
-      entries.map(([, pool = '', number]) => [pool, Math.min(Number(number), REPLICAS_MAX)]),
+      entries.map(([, pool = '', count]) => [pool, Math.min(Number(count), REPLICAS_MAX)]),
     ),
     isDown: host => down?.includes(shortHashOf(host)) === true,
   }

@@ -3,7 +3,7 @@ import type { Journal } from '../../base/journal/index.ts'
 import type { Replicas } from './replicas.ts'
 import { toSentence } from './sentences.ts'
 
-/** Writes each change of a number in force to the journal, with its reason. */
+/** Writes each change of the desired replicas to the journal, with its reason. */
 export class NumberHistory {
   readonly #journal: Pick<Journal, 'append'>
   #numbers = new Map<string, number>()
@@ -14,7 +14,7 @@ export class NumberHistory {
 
   /** The first number of a name is no change. */
   note(all: readonly Replicas[]): void {
-    for (const { name: service, pool, number: after, why } of all) {
+    for (const { name: service, pool, desired: after, why } of all) {
       const before = this.#numbers.get(service) ?? after
       if (before === after) continue
       const what = say`${service}: ${before} → ${count(after, 'replica')}`
@@ -29,6 +29,6 @@ export class NumberHistory {
         why,
       })
     }
-    this.#numbers = new Map(all.map(({ name, number }) => [name, number]))
+    this.#numbers = new Map(all.map(({ name, desired }) => [name, desired]))
   }
 }

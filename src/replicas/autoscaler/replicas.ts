@@ -1,6 +1,6 @@
 /** The replicas of each service and pool with `scale`, as one node sees them. Pure. */
 import { count, ifKnown, say, sumOf } from '../../base/tools/index.ts'
-import { numberInForce } from '../placement/index.ts'
+import { desiredReplicas } from '../placement/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Demand } from './demand.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
@@ -12,8 +12,8 @@ export interface Replicas {
   readonly pool: string | undefined
   readonly min: number
   readonly max: number
-  /** The number in force. */
-  readonly number: number
+  /** How many replicas should run. */
+  readonly desired: number
   readonly why: ScaleReason
   readonly serving: number
   readonly starting: number
@@ -56,11 +56,19 @@ export function replicasIn(sources: ReplicaSources): Replicas[] {
 }
 
 /** Returns for example `web: 5 replicas (3 to 12). 140 requests/s need 4.6.` */
-export function replicasSentence({ name, min, max, number, serving, starting, why }: Replicas): string {
+export function replicasSentence({
+  name,
+  min,
+  max,
+  desired,
+  serving,
+  starting,
+  why,
+}: Replicas): string {
   const limits = min < max ? ` (${min} to ${max})` : ''
   const now =
-    serving === number ? '' : `, ${serving} serving${ifKnown`, ${starting || undefined} starting`}`
-  return say`${name}: ${count(number, 'replica')}${limits}${now}. ${toSentence(why)}.`
+    serving === desired ? '' : `, ${serving} serving${ifKnown`, ${starting || undefined} starting`}`
+  return say`${name}: ${count(desired, 'replica')}${limits}${now}. ${toSentence(why)}.`
 }
 
 function ofService(name: string, sources: ReplicaSources): Replicas {
@@ -86,7 +94,7 @@ function ofService(name: string, sources: ReplicaSources): Replicas {
     pool,
     min: Math.max(...locals.map(({ min }) => min)),
     max: Math.max(...locals.map(({ max }) => max)),
-    number: numberInForce({ override, locals, balancers }),
+    desired: desiredReplicas({ override, locals, balancers }),
     demand: highestDemand(sources, pool),
   }
   const now = { serving: sumOf(hosts, 'serving'), starting: sumOf(hosts, 'starting'), hosts, lostHosts }
@@ -106,7 +114,7 @@ function ofPool(pool: string, sources: ReplicaSources): Replicas | undefined {
     pool,
     min,
     max,
-    number: Math.min(max, sources.overrideOf(pool) ?? wanted),
+    desired: Math.min(max, sources.overrideOf(pool) ?? wanted),
     demand,
   }
   return {
@@ -125,23 +133,23 @@ function reasonOf(
     pool = '',
     min,
     max,
-    number,
+    desired,
     demand,
-  }: Pick<Replicas, 'name' | 'pool' | 'min' | 'max' | 'number' | 'demand'>,
+  }: Pick<Replicas, 'name' | 'pool' | 'min' | 'max' | 'desired' | 'demand'>,
   { members, overrideOf }: ReplicaSources,
 ): ScaleReason {
   if (overrideOf(name) !== undefined) return { code: 'scale-by-hand', name }
   if (min === max) return { code: 'scale-fixed' }
-  if (demand?.wanted === number) {
+  if (demand?.wanted === desired) {
     const { reason, need, requestsPerSecond } = demand
     return { ...reason, code: `scale-${reason.code}`, need, requestsPerSecond } as ScaleReason
   }
-  if (number === 0) return { code: 'scale-asleep' }
+  if (desired === 0) return { code: 'scale-asleep' }
   const wanting = members.filter(
     ({ status, balancer }) => status === 'alive' && balancer?.wanted.has(pool),
   )
   if (wanting.length === 0) return { code: 'scale-unwatched' }
-  const highest = wanting.filter(({ balancer }) => (balancer?.wanted.get(pool) ?? 0) >= number)
+  const highest = wanting.filter(({ balancer }) => (balancer?.wanted.get(pool) ?? 0) >= desired)
   return {
     code: 'scale-wanted',
     balancers: (highest.length > 0 ? highest : wanting).map(({ name }) => name),

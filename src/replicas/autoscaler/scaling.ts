@@ -122,7 +122,7 @@ export class Scaling {
     // A host that has just booted remembers an old number. That counts only if nobody knows better.
     const settled = [...pool.locals].filter(([, { isSettling }]) => !isSettling)
     const locals = settled.length > 0 ? settled : [...pool.locals]
-    const numbers = new Map(locals.map(([host, { number }]) => [host, isForced ? 0 : number]))
+    const numbers = new Map(locals.map(([host, { desired }]) => [host, isForced ? 0 : desired]))
     for (const { name, status, tags } of members) {
       const wanted =
         status === 'alive' && name !== self ? balancerViewIn(tags)?.wanted.get(pool.name) : undefined

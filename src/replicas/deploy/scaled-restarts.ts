@@ -133,5 +133,5 @@ function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): bool
   const staying = others.filter(({ isEmptied, isOutdated }) => !isEmptied && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
   // Without room and without an obstacle, the host still asks its engine for the image.
-  return counted < own.number && own.obstacle === undefined && !own.isEmptied
+  return counted < own.desired && own.obstacle === undefined && !own.isEmptied
 }

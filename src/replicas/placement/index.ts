@@ -3,7 +3,7 @@
  * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
  */
 export { spreadOf } from './line.ts'
-export { numberInForce } from './number.ts'
+export { desiredReplicas } from './desired.ts'
 export { Placement } from './placement.ts'
 export { readSavedPlacement, type SavedPlacement } from './saved.ts'
 export type { Cause, Effect, OwnService, Replica, World } from './world.ts'

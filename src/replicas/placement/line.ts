@@ -103,11 +103,11 @@ export function hostWithAll(
 export function receiverOfMove(
   service: string,
   hosts: readonly Host[],
-  number: number,
+  desired: number,
 ): string | undefined {
   const isBusy = ({ local }: Host) =>
     local.starting + local.failed > 0 || (leaveRankOf(local) > 0 && local.serving > 0)
-  if (total(hosts, 'serving') !== number || hosts.some(isBusy)) return undefined
+  if (total(hosts, 'serving') !== desired || hosts.some(isBusy)) return undefined
   const most = hosts.reduce((count, { local }) => Math.max(count, local.serving), 0)
   const takesAny = hostWithAll(hosts) !== undefined
   const takers = hosts.filter(
@@ -126,10 +126,10 @@ export function spreadOf(
   members: readonly Pick<Peer, 'name' | 'locals'>[],
 ): { readonly receiver: string | undefined; readonly isChanging: boolean } {
   const hosts = members.flatMap(member => hostOf(service, member) ?? [])
-  const number = Math.max(0, ...hosts.map(({ local }) => local.number))
+  const desired = Math.max(0, ...hosts.map(({ local }) => local.desired))
   return {
-    receiver: receiverOfMove(service, hosts, number),
-    isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > number,
+    receiver: receiverOfMove(service, hosts, desired),
+    isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > desired,
   }
 }
 

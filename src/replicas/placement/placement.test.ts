@@ -18,7 +18,7 @@ function peer(
   fields: Partial<LocalReplicas> = {},
   status: Peer['status'] = 'alive',
 ): Peer {
-  const local = emptyLocalReplicas({ ...LIMITS, number: 3, serving: 1, ...fields })
+  const local = emptyLocalReplicas({ ...LIMITS, desired: 3, serving: 1, ...fields })
   return { name, status, locals: new Map([['web', local]]), balancer: undefined }
 }
 
@@ -157,7 +157,7 @@ test('a new host is stable after one boot and one restart of its agent, and unst
 })
 
 test('a saved file of another form is refused', () => {
-  const service = { name: 'web', number: 1e9, hosts: 1 }
+  const service = { name: 'web', desired: 1e9, hosts: 1 }
   const files = [
     null,
     7,
@@ -222,7 +222,7 @@ test('a replica is drained only if the answers confirm the surplus', () => {
   }
 
   expect(drainIf({})).toEqual(['1000 stop too-many'])
-  for (const answer of [{ serving: 0 }, { marked: 1 }, { number: 4 }, { isEmptied: true }])
+  for (const answer of [{ serving: 0 }, { marked: 1 }, { desired: 4 }, { isEmptied: true }])
     expect(drainIf(answer)).toEqual([])
 })
 
@@ -300,11 +300,11 @@ test('free memory that wavers does not change the announcement', () => {
 
 test('whatever members claim, a host starts no more than its room, and an emptied host nothing', () => {
   const count = fc.constantFrom(0, 0, 1, 200)
-  const number = fc.constantFrom(0, 3, 1_000)
+  const desired = fc.constantFrom(0, 3, 1_000)
   const claim = fc.record({
-    min: number,
-    max: number,
-    number,
+    min: desired,
+    max: desired,
+    desired,
     serving: count,
     starting: count,
     failed: count,

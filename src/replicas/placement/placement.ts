@@ -88,9 +88,9 @@ export class Placement {
   }
 
   saved(nowMs: number): SavedPlacement {
-    const services = [...this.#services].map(([name, { number }]) => ({
+    const services = [...this.#services].map(([name, { desired }]) => ({
       name,
-      number,
+      desired,
       hosts: this.#knownHosts.get(name) ?? this.#saved.get(name)?.hosts ?? 0,
     }))
     return { returnsMsAgo: this.#returns.msAgo(nowMs), services }
@@ -134,7 +134,7 @@ export class Placement {
 
     const usual = sumOf(
       world.services,
-      service => this.#serviceOf(service).number / knownHostsOf(service),
+      service => this.#serviceOf(service).desired / knownHostsOf(service),
     )
     const countOf = ({ name, replicas }: OwnService) =>
       replicas.filter(replica => replica.state !== 'stopping').length +
@@ -143,7 +143,7 @@ export class Placement {
     const without = world.services.filter(
       service =>
         service.room > 0 &&
-        this.#serviceOf(service).number > 0 &&
+        this.#serviceOf(service).desired > 0 &&
         countOf(service) + sumOf(living, peer => peer.locals.get(service.name)?.serving ?? 0) === 0,
     )
     return without.includes(own) ? Math.min(free, 1) : free - without.length

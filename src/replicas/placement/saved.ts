@@ -9,8 +9,8 @@ export interface SavedPlacement {
 
 export interface SavedService {
   readonly name: string
-  /** The last number in force. */
-  readonly number: number
+  /** The desired replicas, as this host last knew them. */
+  readonly desired: number
   /** How many hosts have the service, with this host and failed ones. */
   readonly hosts: number
 }
@@ -29,13 +29,13 @@ export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlace
   const ageMs = isDuration(elapsedMs) ? elapsedMs : 0 // the time of day can go backwards
   return {
     returnsMsAgo: returnsMsAgo.map(msAgo => msAgo + ageMs),
-    services: services.map(({ name, number, hosts }) => ({ name, number, hosts })),
+    services: services.map(({ name, desired, hosts }) => ({ name, desired, hosts })),
   }
 }
 
 function isSavedService(json: unknown): json is SavedService {
-  const { name, number, hosts } = (json ?? {}) as Record<string, unknown>
-  return typeof name === 'string' && isCount(number, REPLICAS_MAX) && isCount(hosts, HOSTS_MAX)
+  const { name, desired, hosts } = (json ?? {}) as Record<string, unknown>
+  return typeof name === 'string' && isCount(desired, REPLICAS_MAX) && isCount(hosts, HOSTS_MAX)
 }
 
 function isListOf<T>(json: unknown, isEntry: (entry: unknown) => entry is T): json is T[] {

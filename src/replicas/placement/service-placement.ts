@@ -1,7 +1,7 @@
 import { HOST_REPLICAS_MAX, sumOf } from '../../base/tools/index.ts'
 import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
 import type { Liveness } from './liveness.ts'
-import { numberInForce } from './number.ts'
+import { desiredReplicas } from './desired.ts'
 import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
 import type { Pass } from './pass.ts'
 import type { SavedService } from './saved.ts'
@@ -40,7 +40,7 @@ export class ServicePlacement {
   readonly #surplus = new Surplus()
   /** True if no other host had the service when this agent last ran. */
   readonly #wasAlone: boolean
-  #number: number | undefined
+  #desired: number | undefined
   /** The local replicas that each living host announced last, and the time of their last change. */
   #seen = new Map<string, { local: LocalReplicas; sinceMs: number }>()
   #newsAtMs = 0
@@ -49,12 +49,12 @@ export class ServicePlacement {
   #memoryShortage: { atMs: number; replicas: number } | undefined
 
   constructor(saved: SavedService | undefined) {
-    this.#number = saved?.number
+    this.#desired = saved?.desired
     this.#wasAlone = saved?.hosts === 1
   }
 
-  get number(): number {
-    return this.#number ?? 0
+  get desired(): number {
+    return this.#desired ?? 0
   }
 
   /** See `Placement.allowMove`. */
@@ -62,14 +62,14 @@ export class ServicePlacement {
     this.#isMoveAllowed = true
   }
 
-  /** Finds the number in force. */
+  /** Finds the desired replicas. */
   updateNumber(own: OwnService, { world, isSettling }: Situation): void {
     const living = world.peers.filter(peer => peer.status === 'alive')
-    const last = this.#number ?? own.replicas.filter(replica => replica.state !== 'stopping').length
-    this.#number = numberInForce({
+    const last = this.#desired ?? own.replicas.filter(replica => replica.state !== 'stopping').length
+    this.#desired = desiredReplicas({
       override: own.override,
       locals: [
-        { min: own.min, max: own.max, pool: own.pool, number: last, isSettling },
+        { min: own.min, max: own.max, pool: own.pool, desired: last, isSettling },
         ...living.map(peer => peer.locals.get(own.name)).filter(local => local !== undefined),
       ],
       balancers: [world, ...living].map(node => node.balancer).filter(view => view !== undefined),
@@ -115,7 +115,7 @@ export class ServicePlacement {
     stop('failed', failedToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
-    const receiver = receiverOfMove(own.name, view.hosts, view.number)
+    const receiver = receiverOfMove(own.name, view.hosts, view.desired)
     if (receiver === view.self.name && (isMoveAllowed || this.#mayMove(view, situation.world))) {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
@@ -152,7 +152,7 @@ export class ServicePlacement {
       min,
       max,
       pool,
-      number: this.number,
+      desired: this.desired,
       serving: countOf(replicas.serving),
       starting: countOf(replicas.starting),
       failed: countOf(replicas.failed),
@@ -219,7 +219,7 @@ export class ServicePlacement {
       const isStuck = pass.hasReached(sinceMs + own.startMsMax + START_GRACE_MS)
       return isStuck ? { ...host, local: { ...host.local, starting: 0, room: 0 } } : host
     })
-    return { service: own.name, number: this.number, self, hosts, liveness, pass }
+    return { service: own.name, desired: this.desired, self, hosts, liveness, pass }
   }
 
   #takeNews(hosts: readonly Host[], nowMs: number): void {
@@ -259,11 +259,11 @@ export class ServicePlacement {
 }
 
 /** Returns the places that this host's starting and failed replicas could still fill. */
-function openPlaces({ hosts, self, number }: View): number {
+function openPlaces({ hosts, self, desired }: View): number {
   const rank = leaveRankOf(self.local)
   const better = hosts.filter(host => leaveRankOf(host.local) < rank)
   const noWorse = hosts.filter(host => leaveRankOf(host.local) <= rank)
-  return number - total(noWorse, 'serving') - total(better, 'starting')
+  return desired - total(noWorse, 'serving') - total(better, 'starting')
 }
 
 /**
@@ -278,7 +278,7 @@ function failedToStop(view: View): number {
   return Math.min(total(equal, 'failed') - open, self.local.failed - (open - total(equal, 'starting')))
 }
 
-function drainCauseOf({ self: { name, local }, number }: View): Cause {
-  if (leaveRankOf(local) === 0) return { code: 'too-many', number }
+function drainCauseOf({ self: { name, local }, desired }: View): Cause {
+  if (leaveRankOf(local) === 0) return { code: 'too-many', desired }
   return { code: local.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
 }

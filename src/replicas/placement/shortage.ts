@@ -24,9 +24,9 @@ export class Shortage {
 
   /** Returns how many replicas this host must start now. */
   startsDue(view: View): number {
-    const { hosts, number, pass } = view
+    const { hosts, desired, pass } = view
     const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
-    if (countedOn(staying) >= number) {
+    if (countedOn(staying) >= desired) {
       this.reset()
       return 0
     }
@@ -37,11 +37,11 @@ export class Shortage {
     return this.#dealAndWatch(view).get(view.self.name) ?? 0
   }
 
-  cause({ hosts, number }: View): Cause {
+  cause({ hosts, desired }: View): Cause {
     if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
     if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
     const leaving = hosts.find(({ local }) => leaveRankOf(local) > 0 && local.serving > 0)
-    if (leaving === undefined) return { code: 'too-few', number }
+    if (leaving === undefined) return { code: 'too-few', desired }
     return { code: leaving.local.isEmptied ? 'host-emptied' : 'host-outdated', host: leaving.name }
   }
 
@@ -76,11 +76,11 @@ export class Shortage {
 
 /** Deals the missing replicas to the hosts with room, else to barred hosts, else to outdated ones. */
 function deal(
-  { service, hosts, number }: View,
+  { service, hosts, desired }: View,
   isInLine: (host: Host) => boolean,
 ): Map<string, number> {
   const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
-  const missing = number - countedOn(staying)
+  const missing = desired - countedOn(staying)
   const withRoom = staying.filter(host => host.local.room > 0 && isInLine(host))
   if (withRoom.length > 0) return dealStarts(service, withRoom, missing)
 
@@ -93,7 +93,7 @@ function deal(
   if (countedOn(staying) > 0 || staying.some(host => host.local.isSettling)) return new Map()
   const outdated = hosts.filter(host => leaveRankOf(host.local) === 1)
   const takers = outdated.filter(host => host.local.room > 0 && isInLine(host))
-  return dealStarts(service, takers, number - countedOn(outdated))
+  return dealStarts(service, takers, desired - countedOn(outdated))
 }
 
 function countedOn(hosts: readonly Host[]): number {

@@ -36,8 +36,8 @@ export class Surplus {
 
   /** Returns how many replicas this host must drain now. */
   drainsDue(view: View): number {
-    const { service, hosts, number, self, pass } = view
-    const count = dealDrains(service, hosts, total(hosts, 'serving') - number).get(self.name) ?? 0
+    const { service, hosts, desired, self, pass } = view
+    const count = dealDrains(service, hosts, total(hosts, 'serving') - desired).get(self.name) ?? 0
     // Answers are valid only for the marks that were there before the ask.
     if (count === 0 || count > this.#due.count) this.#round = undefined
     this.#due = { count, sinceMs: count > this.#due.count ? pass.nowMs : this.#due.sinceMs }
@@ -61,7 +61,7 @@ export class Surplus {
 }
 
 /** Returns the replicas that are certain, less the highest number that any host believes in. */
-function confirmedSurplus({ hosts, self, number, liveness, pass }: View, round: Round): number {
+function confirmedSurplus({ hosts, self, desired, liveness, pass }: View, round: Round): number {
   const others = hosts.filter(host => host !== self)
   const isPatienceOver = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
   const certain = sumOf(others, ({ name, local }) => {
@@ -75,18 +75,18 @@ function confirmedSurplus({ hosts, self, number, liveness, pass }: View, round: 
   const agreed = others
     .filter(({ name }) => !liveness.isSilent(name))
     .reduce(
-      (most, { name, local }) => Math.max(most, (round.answers.get(name) ?? local).number),
-      number,
+      (most, { name, local }) => Math.max(most, (round.answers.get(name) ?? local).desired),
+      desired,
     )
   return self.local.serving + certain - agreed
 }
 
 /** Asks only the hosts that hold up the drain. If all were asked for each lost packet, 50 would never all answer. */
-function askAgain({ service, hosts, self, number, pass }: View, round: Round): void {
+function askAgain({ service, hosts, self, desired, pass }: View, round: Round): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
   const holdsUp = ({ name, local }: Host) => {
     const answer = round.answers.get(name)
-    if ((answer ?? local).number > number) return true
+    if ((answer ?? local).desired > desired) return true
     if (answer === undefined) return local.serving > 0
     return answer.serving - answer.marked < local.serving || leaveRankOf(answer) !== leaveRankOf(local)
   }

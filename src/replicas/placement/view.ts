@@ -5,8 +5,8 @@ import type { Pass } from './pass.ts'
 /** One service as this host sees it in one pass. */
 export interface View {
   readonly service: string
-  /** The number in force. */
-  readonly number: number
+  /** How many replicas should run. */
+  readonly desired: number
   readonly self: Host
   /** The living hosts that are not lost, with `self`. */
   readonly hosts: readonly Host[]

@@ -49,7 +49,7 @@ export interface World {
 
 /** Why a replica starts or stops. */
 export type Cause =
-  | { readonly code: 'too-few' | 'too-many'; readonly number: number }
+  | { readonly code: 'too-few' | 'too-many'; readonly desired: number }
   | { readonly code: 'host-lost' | 'host-emptied' | 'host-outdated'; readonly host: string }
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
 

@@ -216,5 +216,5 @@ export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas
   const isLastResort = ({ obstacle, failed }: LocalReplicas) =>
     obstacle === 'starts-fail' && failed === 0
   const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0 || others.some(isLastResort)
-  return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.number)
+  return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.desired)
 }

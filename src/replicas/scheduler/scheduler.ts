@@ -444,7 +444,7 @@ export class Scheduler {
     for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue
       const locals = [own, ...stayingHosts(this.#peers, service)]
-      const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.number
+      const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.desired
       if (isShort && !own.isEmptied && sumOf(locals, 'room') === 0) this.#deps.supervisor.hurry(service)
     }
   }
@@ -460,7 +460,7 @@ export class Scheduler {
         sumOf(locals, 'serving'),
         sumOf(locals, 'starting') + sumOf(locals, 'room'),
       ]
-      if (serving >= (locals[0]?.number ?? 0) || (serving > 0 && coming === 0))
+      if (serving >= (locals[0]?.desired ?? 0) || (serving > 0 && coming === 0))
         this.#placed.add(service)
     }
     const isSafe = (service: ScaledService) =>

@@ -31,9 +31,9 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
 function placementCause(cause: Cause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':
-      return say`the ring has fewer than ${cause.number}`
+      return say`the ring has fewer than ${cause.desired}`
     case 'too-many':
-      return say`the ring has more than ${cause.number}`
+      return say`the ring has more than ${cause.desired}`
     case 'host-lost':
       return say`${cause.host} is lost`
     case 'host-emptied':

@@ -52,7 +52,7 @@ function scaled(
   words: string,
   serving: readonly number[],
 ): ScaleReport {
-  const number = serving.reduce((sum, count) => sum + count, 0)
+  const desired = serving.reduce((sum, count) => sum + count, 0)
   const hosts = serving.map((count, index) => ({
     name: `host-${index + 1}`,
     serving: count,
@@ -65,8 +65,8 @@ function scaled(
     pool,
     min: 0,
     max: 12,
-    number,
-    serving: number,
+    desired,
+    serving: desired,
     starting: 0,
     isSetByHand: false,
     sentence: `${name}: ${words}`,
@@ -271,10 +271,10 @@ export const REPORTS = {
   },
   'bad sites': {
     ...sites,
-    pools: [1, 2, 3, 4, 5, 6].map(number => {
+    pools: [1, 2, 3, 4, 5, 6].map(desired => {
       const container = { name: bad, host: bad, project: bad, image: bad, notes: [bad] }
       const unusual = { 1: { ...erring, note: bad, container } }
-      return { ...site(`s${number}`, 2, unusual), title: bad }
+      return { ...site(`s${desired}`, 2, unusual), title: bad }
     }),
     refusals: [
       { container: { name: bad, host: bad, notes: [] }, routes: [bad], code: '', sentence: bad },

@@ -110,7 +110,7 @@ export const ScaleRecord = record('scale', {
   service: text,
   pool: text.optional(),
   what: text.describe('The event as a text, for example `web: 3 → 5 replicas`.'),
-  before: integer.optional().describe('Only for a change of the number in force.'),
+  before: integer.optional().describe('Only for a change of the desired replicas.'),
   after: integer.optional(),
   reason: text.optional(),
   why: Why,

@@ -16,7 +16,7 @@ export const ScaleReport = z
     pool: text.optional().describe('Absent for a worker.'),
     min: integer,
     max: integer,
-    number: integer.describe('The number in force.'),
+    desired: integer.describe('How many replicas should run.'),
     serving: integer,
     starting: integer,
     need: number.optional().describe('The replicas that the traffic needs now. Absent: not known.'),

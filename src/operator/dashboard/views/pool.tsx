@@ -54,7 +54,7 @@ export function Workers({ report }: { report: ScaleReport }) {
     <div class="pool">
       <h2>
         <span>{report.name}</span>
-        <small>{`${report.serving} of ${report.number} running`}</small>
+        <small>{`${report.serving} of ${report.desired} running`}</small>
       </h2>
       <Replicas report={report} title={report.name} />
     </div>
@@ -165,10 +165,10 @@ function Numbers({
 
 export function Time({ ms }: { ms: number | undefined }) {
   if (ms === undefined) return null
-  const [number, unit] = timeParts(ms)
+  const [desired, unit] = timeParts(ms)
   return (
     <>
-      {number}
+      {desired}
       <small>{unit}</small>
     </>
   )

@@ -21,7 +21,7 @@ import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
 import { causeOf, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf, sleepingPools } from './alerts.ts'
 
-const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', number: 5, room: 1 })
+const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, room: 1 })
 const DEMAND: Demand = {
   pool: 'web',
   service: 'web',

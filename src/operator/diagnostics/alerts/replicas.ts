@@ -6,14 +6,14 @@ import type { Case, Named, ReplicasCase } from './cases.ts'
 
 /** True if replicas are missing, and no host can start one. A host that pulls its image has no obstacle. */
 export function isBlocked(replicas: Replicas): boolean {
-  return replicas.serving + replicas.starting < replicas.number && hasNoRoom(replicas)
+  return replicas.serving + replicas.starting < replicas.desired && hasNoRoom(replicas)
 }
 
 /** Returns the drained hosts whose replicas must stay, because no other host can take them. */
 export function stuckHosts(replicas: Replicas): ReplicaHost[] {
   const others = replicas.hosts.filter(({ isEmptied }) => !isEmptied)
   const isStuck =
-    sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.number && hasNoRoom(replicas)
+    sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.desired && hasNoRoom(replicas)
   return isStuck ? replicas.hosts.filter(({ isEmptied, serving }) => isEmptied && serving > 0) : []
 }
 
@@ -35,7 +35,7 @@ export function isSetByHand(replicas: Replicas | undefined): boolean {
 export function maySleep({ facts, name }: Named): boolean {
   const replicas = facts.scaled.find(({ pool }) => pool === name)
   if (replicas === undefined || isBlocked(replicas)) return false
-  return isSetByHand(replicas) ? replicas.number === 0 : replicas.min === 0
+  return isSetByHand(replicas) ? replicas.desired === 0 : replicas.min === 0
 }
 
 /** Returns the services with `scale` that the case's member has, or had before it failed. */

@@ -74,11 +74,11 @@ function selectShown<T>(all: readonly T[], hasProblem: (item: T) => boolean): re
 }
 
 function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {
-  const { name, min, max, number, serving, starting, need, hosts } = scaleReport(replicas)
+  const { name, min, max, desired, serving, starting, need, hosts } = scaleReport(replicas)
   return block('replicas', name, node, {
     min,
     max,
-    number,
+    desired,
     serving,
     starting,
     need,

@@ -10,7 +10,7 @@ import { collectFacts } from './collect.ts'
 import type { Sources } from './sources.ts'
 
 export function scaleReport(replicas: Replicas): ScaleReport {
-  const { name, pool, min, max, number, serving, starting, demand } = replicas
+  const { name, pool, min, max, desired, serving, starting, demand } = replicas
   const alive = replicas.hosts.map(host => ({
     name: host.name,
     serving: host.serving,
@@ -33,7 +33,7 @@ export function scaleReport(replicas: Replicas): ScaleReport {
     pool,
     min,
     max,
-    number,
+    desired,
     serving,
     starting,
     need: demand && Math.round(demand.need * 100) / 100,

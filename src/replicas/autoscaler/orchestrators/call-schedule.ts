@@ -16,23 +16,23 @@ const STABLE_MS = 60_000
  * servers are missing. Each repetition doubles the pause.
  */
 export class CallSchedule {
-  #number = 0
+  #desired = 0
   #servers = 0
-  #last: { readonly number: number; readonly isDone: boolean; readonly endMs: number } | undefined
+  #last: { readonly desired: number; readonly isDone: boolean; readonly endMs: number } | undefined
   #repeats = 0
   /** The first loss of a needed server since the last call began. */
   #lostAtMs: number | undefined
   #completeSinceMs: number | undefined
 
-  /** @param number the number in force. @param servers those that are not missing */
-  observe(number: number, servers: number, nowMs: number): void {
+  /** @param servers the servers that are not missing */
+  observe(desired: number, servers: number, nowMs: number): void {
     if (this.#completeSinceMs !== undefined && nowMs - this.#completeSinceMs >= STABLE_MS)
       if (this.#last?.isDone === true) this.#repeats = 0
-    const isComplete = servers >= number
+    const isComplete = servers >= desired
     this.#completeSinceMs = isComplete ? (this.#completeSinceMs ?? nowMs) : undefined
     if (isComplete) this.#lostAtMs = undefined
     else if (servers < this.#servers) this.#lostAtMs ??= nowMs
-    this.#number = number
+    this.#desired = desired
     this.#servers = servers
   }
 
@@ -41,9 +41,9 @@ export class CallSchedule {
     const sinceCallMs = nowMs - this.#last.endMs
     const hasPaused = (firstMs: number) =>
       sinceCallMs >= backoffMs({ minMs: firstMs, maxMs: PAUSE_MS_MAX }, this.#repeats)
-    if (this.#last.number !== this.#number) return sinceCallMs >= PAUSE_MS_MIN
+    if (this.#last.desired !== this.#desired) return sinceCallMs >= PAUSE_MS_MIN
     if (!this.#last.isDone) return hasPaused(RETRY_MS)
-    if (this.#servers >= this.#number) return false
+    if (this.#servers >= this.#desired) return false
     if (this.#lostAtMs === undefined) return hasPaused(START_MS)
     return nowMs - this.#lostAtMs >= PAUSE_MS_MIN && hasPaused(RETRY_MS)
   }
@@ -52,9 +52,9 @@ export class CallSchedule {
     this.#lostAtMs = undefined
   }
 
-  ended(number: number, isDone: boolean, nowMs: number): void {
-    this.#repeats = this.#last?.number === number ? this.#repeats + 1 : 0
-    this.#last = { number, isDone, endMs: nowMs }
+  ended(desired: number, isDone: boolean, nowMs: number): void {
+    this.#repeats = this.#last?.desired === desired ? this.#repeats + 1 : 0
+    this.#last = { desired, isDone, endMs: nowMs }
   }
 
   /** Makes a call due, because another balancer may have set any number. The pause after a failure stays. */

@@ -76,7 +76,7 @@ export class EngineOrchestrator implements Orchestrator {
     this.#lastSet = undefined
   }
 
-  /** @param wanted the number in force */
+  /** @param wanted the desired replicas */
   alert(wanted: number): ScalingAlert | undefined {
     const pool = this.#pool
     if (this.#failures > QUIET_FAILURES)

@@ -12,7 +12,7 @@ export class FirstNumber {
   #number: number
   #endMs: number
 
-  /** @param saved the number in force when the last agent ended. @param startMs the start of this agent */
+  /** @param saved the desired replicas when the last agent ended. @param startMs the start of this agent */
   constructor(saved: number | undefined, startMs: number, nowMs: number) {
     this.#number = saved ?? 0
     this.#endMs = Math.max(nowMs + QUIET_MS, saved === undefined ? startMs + SEARCH_MS : 0)

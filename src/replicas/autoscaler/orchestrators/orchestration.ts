@@ -61,7 +61,7 @@ interface Pool {
 const PASS_MS = 500
 
 /**
- * Gives the number in force to the orchestrator of each pool that has `scale`. Of several balancers, one calls.
+ * Gives the desired replicas to the orchestrator of each pool that has `scale`. Of several balancers, one calls.
  * Without such a pool it does nothing. docs/decisions/0028 has the reasons.
  */
 export class Orchestration {
@@ -103,7 +103,7 @@ export class Orchestration {
   alerts(): ScalingAlert[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#pools.values()].flatMap(
-      ({ calls, engine }) => engine?.alert(calls.number) ?? calls.alert(nowMs) ?? [],
+      ({ calls, engine }) => engine?.alert(calls.desired) ?? calls.alert(nowMs) ?? [],
     )
   }
 
@@ -176,7 +176,7 @@ export class Orchestration {
     pool.engineReplicas = replicas
     if (before === undefined) first.take(replicas, nowMs)
     // Replicas that somebody else has started stay for `down_after`, as those do that the traffic has needed.
-    const isForeign = before === undefined || (replicas > before && replicas > calls.number)
+    const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
     if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
       scaling.raiseTo(name, replicas)
   }
@@ -203,11 +203,11 @@ export class Orchestration {
       const own = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
       const wanted = Math.max(scale.min, own, ...others.map(member => wantedBy(member, name)))
       // Any member can send any number, and a cloud bills by the machine. So nothing beats this balancer's `max`.
-      const number = Math.min(overrides.get(name) ?? wanted, scale.max)
-      numbers.set(name, number)
-      const view = { number, servers: all.filter(isPresent).length, others: callersOf(others, name) }
+      const desired = Math.min(overrides.get(name) ?? wanted, scale.max)
+      numbers.set(name, desired)
+      const view = { desired, servers: all.filter(isPresent).length, others: callersOf(others, name) }
       const told = engine?.state && { ...engine.state, isHeld: engine.isHeld }
-      if (calls.decide({ ...view, engine: told }, nowMs)) this.#begin(pool, number, view.servers)
+      if (calls.decide({ ...view, engine: told }, nowMs)) this.#begin(pool, desired, view.servers)
     }
     this.#save(numbers)
   }

@@ -4,9 +4,9 @@ import { PoolCalls } from './pool-calls.ts'
 /** Balancers that decide each second, and hear each other's tags a second late. A call takes `callSeconds`. */
 function site(names: string[], callSeconds = 0) {
   const balancers = new Map(names.map(name => [name, new PoolCalls('web', name)]))
-  const running = new Map<string, { number: number; untilSecond: number }>()
+  const running = new Map<string, { desired: number; untilSecond: number }>()
   const state = {
-    number: 2,
+    desired: 2,
     servers: 2,
     broken: [] as string[],
     second: 0,
@@ -15,19 +15,19 @@ function site(names: string[], callSeconds = 0) {
     run(seconds: number): string[] {
       const calls: string[] = []
       for (const end = state.second + seconds; state.second < end; state.second++) {
-        const { number, servers, second } = state
+        const { desired, servers, second } = state
         const heard = [...balancers.values()].map(({ own }) => own)
         for (const [name, balancer] of balancers) {
           const others = heard.filter(other => other.name !== name)
-          if (balancer.decide({ number, servers, others }, second * 1_000)) {
+          if (balancer.decide({ desired, servers, others }, second * 1_000)) {
             expect([...running.keys()], 'a second call at once').toEqual([])
-            running.set(name, { number, untilSecond: second + callSeconds })
-            calls.push(`${name} ${second}s ${number}`)
+            running.set(name, { desired, untilSecond: second + callSeconds })
+            calls.push(`${name} ${second}s ${desired}`)
           }
           const call = running.get(name)
           if (call === undefined || call.untilSecond > second) continue
           running.delete(name)
-          balancer.ended(call.number, state.broken.includes(name) ? 'no' : undefined, second * 1_000)
+          balancer.ended(call.desired, state.broken.includes(name) ? 'no' : undefined, second * 1_000)
         }
       }
       return calls
@@ -40,13 +40,13 @@ function site(names: string[], callSeconds = 0) {
 test('the orchestrator is called once for each number, and never for a surplus', () => {
   const pool = site(['a'])
   expect(pool.run(1_000)).toEqual(['a 1s 2'])
-  Object.assign(pool, { number: 1 })
+  Object.assign(pool, { desired: 1 })
   expect(pool.run(1_000)).toEqual(['a 1000s 1'])
 })
 
 test('slow machines get growing pauses, and an alert after five minutes', () => {
   const pool = site(['a'])
-  pool.number = 5
+  pool.desired = 5
   expect(pool.run(290)).toEqual(['a 1s 5', 'a 31s 5', 'a 91s 5', 'a 211s 5'])
   expect(pool.alert('a')).toBeUndefined()
   expect(pool.run(800)).toEqual(['a 451s 5', 'a 751s 5', 'a 1051s 5'])

@@ -4,8 +4,8 @@ import { CallSchedule } from './call-schedule.ts'
 
 /** All that a balancer knows about one pool at one moment. */
 export interface PoolView {
-  /** The number in force. */
-  readonly number: number
+  /** How many replicas should run. */
+  readonly desired: number
   /** The servers that are not missing. */
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
@@ -30,7 +30,7 @@ export class PoolCalls {
   readonly #pool: string
   readonly #self: string
   #schedule = new CallSchedule()
-  #view: PoolView = { number: 0, servers: 0, others: [] }
+  #view: PoolView = { desired: 0, servers: 0, others: [] }
   #failures = 0
   #lastFailure:
     | { readonly replicas: number; readonly problem: string; readonly atMs: number }
@@ -56,16 +56,16 @@ export class PoolCalls {
     return this.#caller().name === this.#self
   }
 
-  /** The number in force at the last decision. */
-  get number(): number {
-    return this.#view.number
+  /** The desired replicas at the last decision. */
+  get desired(): number {
+    return this.#view.desired
   }
 
-  /** @returns true if a call with `view.number` must begin now. Then `ended` must follow */
+  /** @returns true if a call with `view.desired` must begin now. Then `ended` must follow */
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
-    this.#schedule.observe(view.number, view.servers, nowMs)
-    const isMissing = view.servers < (view.engine?.replicas ?? view.number)
+    this.#schedule.observe(view.desired, view.servers, nowMs)
+    const isMissing = view.servers < (view.engine?.replicas ?? view.desired)
     this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined
     if (this.#isCalling) return false
     const caller = this.#caller()
@@ -80,8 +80,8 @@ export class PoolCalls {
     if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
     if (view.engine !== undefined) {
       // An engine replaces lost replicas itself. Only its number counts.
-      if (view.engine.replicas === view.number) this.#lastFailure = undefined
-      if (view.engine.isHeld || view.engine.replicas === view.number) return false
+      if (view.engine.replicas === view.desired) this.#lastFailure = undefined
+      if (view.engine.isHeld || view.engine.replicas === view.desired) return false
       this.#schedule.forgetSuccess()
     }
     if (!this.#schedule.isDue(nowMs)) return false
@@ -109,7 +109,7 @@ export class PoolCalls {
   alert(nowMs: number): ScalingAlert | undefined {
     const pool = this.#pool
     const about = { pool, caller: this.#caller().name }
-    const { number, servers, engine } = this.#view
+    const { desired, servers, engine } = this.#view
     if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
       const { replicas, problem } = this.#lastFailure
       if (engine !== undefined) return { code: 'scale-engine-fails', pool, problem }
@@ -118,9 +118,9 @@ export class PoolCalls {
     const forMs = nowMs - (this.#missingSinceMs ?? nowMs)
     if (forMs < MISSING_MS_MAX) return undefined
     if (engine === undefined)
-      return { code: 'scale-servers-missing', ...about, replicas: number, servers, forMs }
+      return { code: 'scale-servers-missing', ...about, replicas: desired, servers, forMs }
     const { name: workload, replicas } = engine
-    return { code: 'scale-engine-missing', pool, workload, replicas, wanted: number, servers, forMs }
+    return { code: 'scale-engine-missing', pool, workload, replicas, wanted: desired, servers, forMs }
   }
 
   #caller(): Caller {

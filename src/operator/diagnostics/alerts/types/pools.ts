@@ -51,7 +51,7 @@ export const POOL_ALERTS = typesOf<PoolCase>('pool')({
       const replicas = facts.scaled.find(({ pool }) => pool === name)
       if (isSetByHand(replicas))
         return say`pool ${name} has no server, because its number is set to 0 by hand`
-      return replicas?.number === 0
+      return replicas?.desired === 0
         ? say`pool ${name} sleeps; the next request starts a replica`
         : say`pool ${name} wakes up; requests wait for its first replica`
     },

@@ -28,17 +28,17 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'set-by-hand': {
     level: 'intended',
     sentence: ({ name, replicas }) =>
-      say`${name} is set to ${count(replicas.number, 'replica')} by hand; to undo: muster scale ${name} --auto`,
+      say`${name} is set to ${count(replicas.desired, 'replica')} by hand; to undo: muster scale ${name} --auto`,
   },
 
   // the hosts
   'too-few-replicas': {
     level: 'error',
     sentence: about =>
-      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.number, 'replica')}: ${whyNoRoom(about)}. ${wayOut(about)}`,
+      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.desired, 'replica')}: ${whyNoRoom(about)}. ${wayOut(about)}`,
     title: has('too few replicas'),
     cause: about =>
-      say`${about.replicas.serving} of ${about.replicas.number} serve: ${whyNoRoom(about)}`,
+      say`${about.replicas.serving} of ${about.replicas.desired} serve: ${whyNoRoom(about)}`,
     advice: about => [`${wayOut(about)}.`, shell`muster scale ${about.name}`],
   },
   'starts-fail': {
@@ -96,7 +96,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'number-stays': {
     level: 'notice',
     sentence: ({ name, replicas }) =>
-      say`no balancer is alive, so ${name} stays at ${count(replicas.number, 'replica')} until one is back. To change that: muster scale ${name} NUMBER`,
+      say`no balancer is alive, so ${name} stays at ${count(replicas.desired, 'replica')} until one is back. To change that: muster scale ${name} NUMBER`,
   },
 
   // the traffic
@@ -121,7 +121,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
     level: 'error',
     impact: 'queue',
     sentence: ({ name, replicas }) =>
-      say`more replicas of ${name} have not answered more requests, so the number stays at ${replicas.number}. Look at what they wait for, such as a database. To try more anyway: muster scale ${name} NUMBER`,
+      say`more replicas of ${name} have not answered more requests, so the number stays at ${replicas.desired}. Look at what they wait for, such as a database. To try more anyway: muster scale ${name} NUMBER`,
     title: is('overloaded'),
     cause: () => 'More replicas have not answered more requests',
     advice: () => ['Look at what the replicas wait for, such as a database.'],
@@ -195,7 +195,7 @@ function wayOut(about: ReplicasCase): string {
   if (failsEverywhere(about) && replicas.hosts.length) return 'Repair the service'
   const lower = isSetByHand(replicas)
     ? say`run muster scale ${name} with a lower number`
-    : replicas.number === replicas.min && say`lower services.${name}.scale`
+    : replicas.desired === replicas.min && say`lower services.${name}.scale`
   const ways = [
     hostsWith(about, 'no-memory').length > 0 && 'free some memory',
     hostsWith(about, 'full').length > 0 &&
@@ -225,12 +225,12 @@ function outdatedHosts({ replicas }: ReplicasCase): string[] {
 }
 
 function isReplaced(about: Case): boolean {
-  return sharedBy(about).every(({ serving, number }) => serving >= number)
+  return sharedBy(about).every(({ serving, desired }) => serving >= desired)
 }
 
 function replacement(about: Case): string {
   const states = sharedBy(about).map(
-    ({ name, serving, number }) => say`${name} has ${serving} of ${count(number, 'replica')}`,
+    ({ name, serving, desired }) => say`${name} has ${serving} of ${count(desired, 'replica')}`,
   )
   return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${states}`
 }
@@ -241,7 +241,7 @@ function limitsOf({ min, max }: Pick<Replicas, 'min' | 'max'>): string {
 
 function atMaximum({ name, replicas }: ReplicasCase): string {
   const limit = isSetByHand(replicas) ? 'is set by hand to' : 'is at its maximum of'
-  return say`${name} ${limit} ${count(replicas.number, 'replica')}, and requests wait`
+  return say`${name} ${limit} ${count(replicas.desired, 'replica')}, and requests wait`
 }
 
 function raiseIt(about: ReplicasCase): string {

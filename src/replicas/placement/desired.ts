@@ -1,11 +1,11 @@
 import { REPLICAS_MAX } from '../../base/tools/index.ts'
 import type { BalancerView, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
-interface NumberSources {
+interface DesiredSources {
   /** The number from `muster scale`. */
   readonly override: number | undefined
   /** The service's local replicas on all living hosts. */
-  readonly locals: readonly Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'number' | 'isSettling'>[]
+  readonly locals: readonly Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'desired' | 'isSettling'>[]
   /** The views of all living balancers. */
   readonly balancers: readonly Pick<BalancerView, 'wanted'>[]
 }
@@ -14,13 +14,13 @@ interface NumberSources {
  * Returns how many replicas of a service the ring should have: the override, else the most that a balancer
  * wants, else the last number. The highest `min` and the highest `max` of the hosts limit the latter two.
  */
-export function numberInForce({ override, locals, balancers }: NumberSources): number {
+export function desiredReplicas({ override, locals, balancers }: DesiredSources): number {
   if (override !== undefined) return Math.min(override, REPLICAS_MAX)
   const pools = [...new Set(locals.map(local => local.pool))].filter(pool => pool !== undefined)
   const wanted = balancers.flatMap(balancer => pools.flatMap(pool => balancer.wanted.get(pool) ?? []))
   // A host that has just booted has an old number, or none yet. That counts only if nobody knows better.
-  const settled = locals.filter(local => !local.isSettling && local.number > 0)
-  const last = (settled.length > 0 ? settled : locals).map(local => local.number)
+  const settled = locals.filter(local => !local.isSettling && local.desired > 0)
+  const last = (settled.length > 0 ? settled : locals).map(local => local.desired)
   const min = highest(locals.map(local => local.min))
   const max = highest(locals.map(local => local.max))
   return Math.min(Math.max(highest(wanted.length > 0 ? wanted : last), min), max, REPLICAS_MAX)
