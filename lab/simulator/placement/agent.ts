@@ -157,15 +157,15 @@ export class Agent {
   #ownService({ name, pool, min, max, perHost }: Service): OwnService {
     const { isEmptied, isOutdated } = this.#machine
     const replicas = this.#machine.replicas.of(name)
-    const room = perHost - replicas.length
+    const capacity = perHost - replicas.length
     return {
       name,
       pool,
       min,
       max,
       replicas,
-      room,
-      obstacle: room > 0 ? undefined : 'full',
+      capacity,
+      obstacle: capacity > 0 ? undefined : 'full',
       isEmptied,
       isOutdated,
       deploy: 0,

@@ -124,7 +124,7 @@ function comesToRest(fleet: Fleet): boolean {
 /** True if one host has all replicas of a pool, although another host could start one. */
 function isOnOneHost(fleet: Fleet, { name, pool }: Service): boolean {
   const idle = fleet.hosts.filter(host => host.replicas.serving(name) === 0)
-  const hasPlace = idle.some(host => host.agent?.locals.get(name)?.room === 1)
+  const hasPlace = idle.some(host => host.agent?.locals.get(name)?.capacity === 1)
   return (
     pool !== undefined && fleet.serving(name) > 1 && idle.length === fleet.hosts.length - 1 && hasPlace
   )

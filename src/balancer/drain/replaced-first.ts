@@ -9,7 +9,7 @@ export interface RemainingReplicas {
   readonly service: string
   readonly pool: string | undefined
   readonly count: number
-  /** False if no other host has room, and the ring needs these replicas. */
+  /** False if no other host has capacity, and the ring needs these replicas. */
   readonly hasOtherPlace: boolean
 }
 
@@ -28,10 +28,17 @@ export function remainingReplicas(
       )
       const staying = others.filter(({ isEmptied }) => !isEmptied)
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
-      // A host that has just started does not know its room yet.
-      const hasRoom = staying.some(({ room, obstacle }) => room > 0 || obstacle === undefined)
+      // A host that has just started does not know its capacity yet.
+      const hasCapacity = staying.some(
+        ({ capacity, obstacle }) => capacity > 0 || obstacle === undefined,
+      )
       const count = local.serving + local.starting
-      return { service, pool: local.pool, count, hasOtherPlace: hasRoom || replicas >= local.desired }
+      return {
+        service,
+        pool: local.pool,
+        count,
+        hasOtherPlace: hasCapacity || replicas >= local.desired,
+      }
     })
 }
 

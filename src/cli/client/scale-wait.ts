@@ -21,7 +21,7 @@ export interface ScaleGoal {
 }
 
 const POLL_MS = 500
-/** A host may be without room for a moment, while one of its replicas stops. */
+/** A host may be without capacity for a moment, while one of its replicas stops. */
 const BLOCKED_MS = 3_000
 
 /**

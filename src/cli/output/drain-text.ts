@@ -17,7 +17,7 @@ export function progressText(drain: DrainReport): string {
     const replicas = `${formatCount(count, 'replica')} of ${printable(service)}`
     return hasOtherPlace
       ? `waiting until other hosts have replaced ${replicas}`
-      : `no other host has room for ${replicas}`
+      : `no other host has capacity for ${replicas}`
   })
   // Until they are replaced, replicas take new clients as planned.
   if (parts.length > 0 && !drain.forced) return parts.join('; ')

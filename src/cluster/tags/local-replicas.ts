@@ -25,8 +25,8 @@ export interface LocalReplicas {
   /** The serving replicas that the host wants to drain. Other hosts do not count on them. */
   readonly marked: number
   /** 1 if the host can start more replicas now, else 0. The exact number would change with free memory. */
-  readonly room: number
-  /** Set if `room` is 0. */
+  readonly capacity: number
+  /** Set if `capacity` is 0. */
   readonly obstacle: Obstacle | undefined
   /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
   readonly isEmptied: boolean
@@ -48,7 +48,7 @@ export interface LocalReplicas {
   readonly vetoesMove: boolean
 }
 
-/** Returns the local replicas of a host that runs nothing and has no room, with the given fields changed. */
+/** Returns the local replicas of a host that runs nothing and has no capacity, with the given fields changed. */
 export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalReplicas {
   return {
     min: 0,
@@ -59,7 +59,7 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
     starting: 0,
     failed: 0,
     marked: 0,
-    room: 0,
+    capacity: 0,
     obstacle: undefined,
     isEmptied: false,
     isOutdated: false,

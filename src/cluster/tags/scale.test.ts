@@ -19,7 +19,7 @@ const anyLocalReplicas = fc
     starting: onHost,
     failed: onHost,
     marked: onHost,
-    room: fc.nat(1),
+    capacity: fc.nat(1),
     obstacle: fc.constantFrom(undefined, ...OBSTACLES),
     took: fc.nat(2 ** 31 - 1),
     megabytes: fc.nat(1_000),
@@ -43,7 +43,14 @@ test('local replicas are read from their tag as they were written', () => {
 })
 
 test('a host at rest has a short tag', () => {
-  const local = emptyLocalReplicas({ min: 3, max: 12, desired: 5, serving: 2, room: 1, pool: 'web' })
+  const local = emptyLocalReplicas({
+    min: 3,
+    max: 12,
+    desired: 5,
+    serving: 2,
+    capacity: 1,
+    pool: 'web',
+  })
 
   expect(localReplicasTags('web', local)).toEqual({ 'scale.web': 'a3b12n5r2f1@' })
 })

@@ -24,7 +24,7 @@ const NUMBERS = {
   starting: ['s', HOST_REPLICAS_MAX],
   failed: ['c', HOST_REPLICAS_MAX],
   marked: ['m', HOST_REPLICAS_MAX],
-  room: ['f', HOST_REPLICAS_MAX],
+  capacity: ['f', HOST_REPLICAS_MAX],
   stopping: ['e', HOST_REPLICAS_MAX],
   megabytes: ['g', 2 ** 24],
   concurrency: ['k', 1e6],

@@ -17,7 +17,7 @@ function host(
 ) {
   const tags = localReplicasTags(
     service,
-    emptyLocalReplicas({ min: 1, max: 12, pool: 'web', serving: 1, room: 5, ...local }),
+    emptyLocalReplicas({ min: 1, max: 12, pool: 'web', serving: 1, capacity: 5, ...local }),
   )
   return { name, status, tags }
 }
@@ -71,15 +71,15 @@ test('the replicas of a silent host count like the others', () => {
   expect(run(scaler, 20, { arrived: 10, good: 10 }, hear)?.need).toBeCloseTo(1.1)
 })
 
-test('hosts count as busy only if each one with room is', () => {
+test('hosts count as busy only if each one with capacity is', () => {
   const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
   const troublesWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
     const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
     return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.troubles
   }
-  expect(troublesWith({ room: 5 })).toEqual([])
-  expect(troublesWith({ room: 0 })).toEqual(['hosts-busy'])
+  expect(troublesWith({ capacity: 5 })).toEqual([])
+  expect(troublesWith({ capacity: 0 })).toEqual(['hosts-busy'])
 })
 
 test("a member's number is taken over once, so its echo does not keep the number up", () => {

@@ -198,8 +198,8 @@ function processorsOf(
     const { measured = 0, cpuWait = 0 } = byHost.get(host) ?? {}
     return measured > 0 && cpuWait >= BUSY_WAIT_SHARE * measured
   }
-  const withRoom = [...locals].flatMap(([host, { room }]) => (room > 0 ? host : []))
-  const areHostsBusy = withRoom.length > 0 && withRoom.every(isBusy)
+  const withCapacity = [...locals].flatMap(([host, { capacity }]) => (capacity > 0 ? host : []))
+  const areHostsBusy = withCapacity.length > 0 && withCapacity.every(isBusy)
   return {
     cpu: factor * sumOf(answers, 'cpu'),
     cpuWait: factor * sumOf(answers, 'cpuWait'),

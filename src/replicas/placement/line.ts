@@ -39,7 +39,7 @@ export function total(
 
 /**
  * Deals out starts, and returns how many each host gets. The order: stable hosts, fewest replicas of the
- * service, fewest other replicas, rendezvous hash. A host that runs out of room says so, and the rest is dealt again.
+ * service, fewest other replicas, rendezvous hash. A host that runs out of capacity says so, and the rest is dealt again.
  */
 export function dealStarts(
   service: string,
@@ -112,7 +112,7 @@ export function receiverOfMove(
   const takesAny = hostWithAll(hosts) !== undefined
   const takers = hosts.filter(
     ({ local }) =>
-      local.room > 0 &&
+      local.capacity > 0 &&
       leaveRankOf(local) === 0 &&
       (takesAny || !local.isUnstable) &&
       local.serving + 2 <= most,

@@ -52,7 +52,7 @@ class TestHost {
     const { obstacle, isEmptied, isOutdated } = emptyLocalReplicas()
     const usual = {
       name: 'web',
-      room: 9,
+      capacity: 9,
       override: undefined,
       startMsMax: 60_000,
       replicas: replicas('serving'),
@@ -91,12 +91,15 @@ class TestHost {
   }
 
   #perform(effect: Effect): void {
-    const { room, replicas } = this.service
+    const { capacity, replicas } = this.service
     if (effect.kind === 'start') {
       const name = `web-${this.nowMs}${replicas.length}`
-      this.set({ room: room - 1, replicas: [...replicas, { name, state: 'starting' }] })
+      this.set({ capacity: capacity - 1, replicas: [...replicas, { name, state: 'starting' }] })
     } else if (effect.kind === 'stop')
-      this.set({ room: room + 1, replicas: replicas.filter(({ name }) => name !== effect.replica) })
+      this.set({
+        capacity: capacity + 1,
+        replicas: replicas.filter(({ name }) => name !== effect.replica),
+      })
     else
       for (const name of effect.hosts) {
         const local = this.answerOf(name)
@@ -198,7 +201,7 @@ test('a balancer that has died with the host does not delay the replacement', ()
 test('a host that is first in line is skipped after 0.8 s if it is silent, and after 10 s if it starts nothing', () => {
   const start = (...silent: string[]) => {
     const host = hostAtRest({}, [peer('a', { serving: 2 }), peer('b', { serving: 0 })])
-    host.peers = [peer('a'), peer('b', { serving: 0, room: 1 })]
+    host.peers = [peer('a'), peer('b', { serving: 0, capacity: 1 })]
     host.silence(...silent)
     return host.run(20_000)
   }
@@ -255,7 +258,7 @@ test('a failed replica stays until its replacement serves', () => {
   host.peers = [peer('a', { starting: 1 }), peer('b')]
 
   expect(host.run(5_000)).toEqual([])
-  expect(host.local).toMatchObject({ failed: 1, room: 0, obstacle: 'starts-fail' })
+  expect(host.local).toMatchObject({ failed: 1, capacity: 0, obstacle: 'starts-fail' })
   host.peers = [peer('a', { serving: 2 }), peer('b')]
   expect(host.run(1_000)).toEqual(['0 stop starts-fail'])
 })
@@ -285,20 +288,22 @@ test('a host that has lost most others carries twice its usual load, and all if 
 })
 
 test('free memory that wavers does not change the announcement', () => {
-  const host = hostAtRest({ room: 0, obstacle: 'no-memory' })
+  const host = hostAtRest({ capacity: 0, obstacle: 'no-memory' })
   const first = host.local
 
   for (let i = 0; i < 20; i++) {
-    host.set(i % 2 === 0 ? { room: 1, obstacle: undefined } : { room: 0, obstacle: 'no-memory' })
+    host.set(
+      i % 2 === 0 ? { capacity: 1, obstacle: undefined } : { capacity: 0, obstacle: 'no-memory' },
+    )
     host.run(5_000)
     expect(host.local).toEqual(first)
   }
-  host.set({ room: 1, obstacle: undefined })
+  host.set({ capacity: 1, obstacle: undefined })
   host.run(31_000)
-  expect(host.local?.room).toBe(1)
+  expect(host.local?.capacity).toBe(1)
 })
 
-test('whatever members claim, a host starts no more than its room, and an emptied host nothing', () => {
+test('whatever members claim, a host starts no more than its capacity, and an emptied host nothing', () => {
   const count = fc.constantFrom(0, 0, 1, 200)
   const desired = fc.constantFrom(0, 3, 1_000)
   const claim = fc.record({
@@ -309,7 +314,7 @@ test('whatever members claim, a host starts no more than its room, and an emptie
     starting: count,
     failed: count,
     marked: count,
-    room: count,
+    capacity: count,
     isEmptied: fc.boolean(),
   })
   let starts = 0
@@ -319,14 +324,14 @@ test('whatever members claim, a host starts no more than its room, and an emptie
       fc.array(claim, { maxLength: 3 }),
       fc.nat(4),
       fc.boolean(),
-      (claims, room, isEmptied) => {
+      (claims, capacity, isEmptied) => {
         const host = new TestHost(
-          { room, isEmptied },
+          { capacity, isEmptied },
           claims.map((fields, i) => peer(`m${i}`, fields)),
         )
         const lines = host.run(30_000).filter(line => line.includes('start '))
         starts += lines.length
-        expect(host.service.room).toBeGreaterThanOrEqual(0)
+        expect(host.service.capacity).toBeGreaterThanOrEqual(0)
         if (isEmptied) expect(lines).toEqual([])
       },
     ),

@@ -142,7 +142,7 @@ export class Placement {
     const free = 2 * Math.ceil(usual) - sumOf(world.services, countOf)
     const without = world.services.filter(
       service =>
-        service.room > 0 &&
+        service.capacity > 0 &&
         this.#serviceOf(service).desired > 0 &&
         countOf(service) + sumOf(living, peer => peer.locals.get(service.name)?.serving ?? 0) === 0,
     )

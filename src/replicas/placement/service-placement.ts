@@ -19,7 +19,7 @@ import {
 const CALM_MS = 5_000
 /** If one host has all replicas, the wait is only as long as a burst of news. */
 const URGENT_CALM_MS = 300
-/** Free memory changes all the time. Room for just one replica must last this long before the host announces it again. */
+/** Free memory changes all the time. Capacity for just one replica must last this long before the host announces it again. */
 const MEMORY_CALM_MS = 30_000
 /** A host stops counting its own slow starts. If that host hangs, the other hosts stop this much later. */
 const START_GRACE_MS = 10_000
@@ -90,7 +90,7 @@ export class ServicePlacement {
     // The local replicas are announced as they will be after the effects. Else a drained replica would lose its mark too early.
     const next = { ...local }
     const start = (count: number, cause: Cause) => {
-      for (let i = 0; i < Math.min(count, own.room, startsMax); i++) {
+      for (let i = 0; i < Math.min(count, own.capacity, startsMax); i++) {
         pass.effects.push({ kind: 'start', service: own.name, cause })
         next.starting = Math.min(next.starting + 1, HOST_REPLICAS_MAX)
       }
@@ -156,7 +156,7 @@ export class ServicePlacement {
       serving: countOf(replicas.serving),
       starting: countOf(replicas.starting),
       failed: countOf(replicas.failed),
-      room: obstacle === undefined && own.room > 0 ? 1 : 0,
+      capacity: obstacle === undefined && own.capacity > 0 ? 1 : 0,
       obstacle,
       isEmptied,
       isOutdated,
@@ -176,13 +176,13 @@ export class ServicePlacement {
     const isShortOfMemory = this.#isShortOfMemory(own, pass)
     if (replicas.failed.length > 0) return 'starts-fail'
     if (isShortOfMemory) return 'no-memory'
-    if (own.room <= 0) return own.obstacle
+    if (own.capacity <= 0) return own.obstacle
     if (startsMax <= 0) return 'hosts-missing'
     return replicas.isBarred ? 'starts-fail' : undefined
   }
 
-  #isShortOfMemory({ room, obstacle, replicas }: OwnService, pass: Pass): boolean {
-    if (room <= 0 && obstacle === 'no-memory') {
+  #isShortOfMemory({ capacity, obstacle, replicas }: OwnService, pass: Pass): boolean {
+    if (capacity <= 0 && obstacle === 'no-memory') {
       this.#memoryShortage = { atMs: Infinity, replicas: replicas.length }
       return true
     }
@@ -190,7 +190,7 @@ export class ServicePlacement {
     if (shortage === undefined) return false
     shortage.atMs = Math.min(shortage.atMs, pass.nowMs)
     if (
-      room !== 1 ||
+      capacity !== 1 ||
       replicas.length !== shortage.replicas ||
       pass.hasReached(shortage.atMs + MEMORY_CALM_MS)
     )
@@ -217,7 +217,7 @@ export class ServicePlacement {
       if (host === self || host.local.starting === 0) return host
       const sinceMs = this.#seen.get(host.name)?.sinceMs ?? pass.nowMs
       const isStuck = pass.hasReached(sinceMs + own.startMsMax + START_GRACE_MS)
-      return isStuck ? { ...host, local: { ...host.local, starting: 0, room: 0 } } : host
+      return isStuck ? { ...host, local: { ...host.local, starting: 0, capacity: 0 } } : host
     })
     return { service: own.name, desired: this.desired, self, hosts, liveness, pass }
   }

@@ -74,15 +74,15 @@ export class Shortage {
   }
 }
 
-/** Deals the missing replicas to the hosts with room, else to barred hosts, else to outdated ones. */
+/** Deals the missing replicas to the hosts with capacity, else to barred hosts, else to outdated ones. */
 function deal(
   { service, hosts, desired }: View,
   isInLine: (host: Host) => boolean,
 ): Map<string, number> {
   const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
   const missing = desired - countedOn(staying)
-  const withRoom = staying.filter(host => host.local.room > 0 && isInLine(host))
-  if (withRoom.length > 0) return dealStarts(service, withRoom, missing)
+  const withCapacity = staying.filter(host => host.local.capacity > 0 && isInLine(host))
+  if (withCapacity.length > 0) return dealStarts(service, withCapacity, missing)
 
   // A barred host adds nothing to the failed replicas that the supervisors are trying again.
   const barred = staying.filter(host => host.local.obstacle === 'starts-fail' && isInLine(host))
@@ -92,7 +92,7 @@ function deal(
   // An old version starts only if no host with the new one serves, or is about to.
   if (countedOn(staying) > 0 || staying.some(host => host.local.isSettling)) return new Map()
   const outdated = hosts.filter(host => leaveRankOf(host.local) === 1)
-  const takers = outdated.filter(host => host.local.room > 0 && isInLine(host))
+  const takers = outdated.filter(host => host.local.capacity > 0 && isInLine(host))
   return dealStarts(service, takers, desired - countedOn(outdated))
 }
 

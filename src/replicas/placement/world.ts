@@ -24,7 +24,7 @@ export interface OwnService
   /** The number of the last complete deploy. 0: none. */
   readonly deploy: number
   /** How many more replicas the host can start now. */
-  readonly room: number
+  readonly capacity: number
   /** See `LocalReplicas`. Default 0. */
   readonly took?: number
   /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */

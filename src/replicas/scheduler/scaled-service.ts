@@ -14,7 +14,7 @@ import {
 } from '../../host/supervisor/index.ts'
 import { type CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
 import { ReplicaStates } from './replica-states.ts'
-import { type HostMemory, ImagePuller, replicaBytesOf, roomFor } from './room.ts'
+import { type HostMemory, ImagePuller, replicaBytesOf, capacityFor } from './capacity.ts'
 import type { SavedService } from './saved.ts'
 import { toSentence } from './sentences.ts'
 
@@ -146,7 +146,7 @@ export class ScaledService {
       balancers.every(view => view.isDown(`${serf.local().name}:${endpoint?.port}`))
     const replicas = this.#states.of(counted, isDown)
     this.#noteFailure(instances, replicas)
-    const room = roomFor(this.template, {
+    const capacity = capacityFor(this.template, {
       replicas: new Set(instances.map(status => status.name)).size,
       listedMax: tags.replicasMax(),
       hasImage: this.#image.hasImage,
@@ -163,7 +163,7 @@ export class ScaledService {
       override,
       startMsMax: this.startMsMax,
       replicas,
-      ...room,
+      ...capacity,
       isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
       ...this.version.forPlacement(),
     }
@@ -212,9 +212,10 @@ function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
 
 /** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
 export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
-  // A barred host announces no room, but it starts a replica that no other host can take.
+  // A barred host announces no capacity, but it starts a replica that no other host can take.
   const isLastResort = ({ obstacle, failed }: LocalReplicas) =>
     obstacle === 'starts-fail' && failed === 0
-  const isOneComing = sumOf(others, 'starting') + sumOf(others, 'room') > 0 || others.some(isLastResort)
+  const isOneComing =
+    sumOf(others, 'starting') + sumOf(others, 'capacity') > 0 || others.some(isLastResort)
   return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.desired)
 }

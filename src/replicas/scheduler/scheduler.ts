@@ -35,7 +35,7 @@ import type { Engine } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
 import { CompleteDeploys } from './deploy-numbers.ts'
 import { InTraffic } from './in-traffic.ts'
-import type { HostMemory, Problem } from './room.ts'
+import type { HostMemory, Problem } from './capacity.ts'
 import { SavedReplicas } from './saved.ts'
 import { isHandingOver, ScaledService, stayingHosts, type Template } from './scaled-service.ts'
 import { toSentence } from './sentences.ts'
@@ -283,7 +283,7 @@ export class Scheduler {
       ]),
     )
     announce(tags, [...this.#locals])
-    this.#makeRoomIfNeeded()
+    this.#freeCapacityIfNeeded()
     this.#allowRemovingIfSafe()
     this.#save()
     this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
@@ -439,13 +439,14 @@ export class Scheduler {
     )
   }
 
-  /** A draining replica still takes room. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
-  #makeRoomIfNeeded(): void {
+  /** A draining replica still uses capacity. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
+  #freeCapacityIfNeeded(): void {
     for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue
       const locals = [own, ...stayingHosts(this.#peers, service)]
       const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.desired
-      if (isShort && !own.isEmptied && sumOf(locals, 'room') === 0) this.#deps.supervisor.hurry(service)
+      if (isShort && !own.isEmptied && sumOf(locals, 'capacity') === 0)
+        this.#deps.supervisor.hurry(service)
     }
   }
 
@@ -458,7 +459,7 @@ export class Scheduler {
       ].flat()
       const [serving, coming] = [
         sumOf(locals, 'serving'),
-        sumOf(locals, 'starting') + sumOf(locals, 'room'),
+        sumOf(locals, 'starting') + sumOf(locals, 'capacity'),
       ]
       if (serving >= (locals[0]?.desired ?? 0) || (serving > 0 && coming === 0))
         this.#placed.add(service)

@@ -236,14 +236,14 @@ export class Supervisor implements AsyncDisposable {
   /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
   hurryAbove(service: string, max: number): void {
     const isOwn = (name: string) => replicaNumber(service, name) !== undefined
-    const room = Math.max(0, max - this.#wanted.replicaNames(service).length)
+    const capacity = Math.max(0, max - this.#wanted.replicaNames(service).length)
     const lingering = [...this.#services.values()]
       .filter(
         ({ spec, isSurplus, status }) =>
           isOwn(spec.name) && isSurplus && status.gracePeriod?.aborted === false,
       )
       .sort((a, b) => b.status.since - a.status.since)
-    for (const replica of lingering.slice(room)) replica.hurry()
+    for (const replica of lingering.slice(capacity)) replica.hurry()
   }
 
   /**

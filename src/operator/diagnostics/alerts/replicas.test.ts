@@ -21,7 +21,7 @@ import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
 import { causeOf, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf, sleepingPools } from './alerts.ts'
 
-const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, room: 1 })
+const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
 const DEMAND: Demand = {
   pool: 'web',
   service: 'web',
@@ -80,7 +80,7 @@ function factsOf(ring: Ring) {
 }
 
 const doctorOn = (ring: Ring) => alertsOf({ ...factsOf(ring), searchTerm: undefined })
-const without = (obstacle: LocalReplicas['obstacle']) => ({ room: 0, obstacle })
+const without = (obstacle: LocalReplicas['obstacle']) => ({ capacity: 0, obstacle })
 const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
 
@@ -184,7 +184,10 @@ test.each<[string, Ring]>([
     },
   ],
   ['a drained host waits for its replacements', { b: { isEmptied: true } }],
-  ['the only host with room still pulls its image', { a: without('full'), b: { serving: 0, room: 0 } }],
+  [
+    'the only host with capacity still pulls its image',
+    { a: without('full'), b: { serving: 0, capacity: 0 } },
+  ],
   ['all hosts are full, but no replica is missing', { both: without('full') }],
   ['the pool sleeps', { both: { min: 0, serving: 0 }, demand: ASLEEP, facts: EMPTY_POOL }],
   [

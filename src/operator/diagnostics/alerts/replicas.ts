@@ -6,14 +6,14 @@ import type { Case, Named, ReplicasCase } from './cases.ts'
 
 /** True if replicas are missing, and no host can start one. A host that pulls its image has no obstacle. */
 export function isBlocked(replicas: Replicas): boolean {
-  return replicas.serving + replicas.starting < replicas.desired && hasNoRoom(replicas)
+  return replicas.serving + replicas.starting < replicas.desired && hasNoCapacity(replicas)
 }
 
 /** Returns the drained hosts whose replicas must stay, because no other host can take them. */
 export function stuckHosts(replicas: Replicas): ReplicaHost[] {
   const others = replicas.hosts.filter(({ isEmptied }) => !isEmptied)
   const isStuck =
-    sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.desired && hasNoRoom(replicas)
+    sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.desired && hasNoCapacity(replicas)
   return isStuck ? replicas.hosts.filter(({ isEmptied, serving }) => isEmptied && serving > 0) : []
 }
 
@@ -53,7 +53,7 @@ export function replicasOfInstance({ facts, service }: Case): Replicas | undefin
   )
 }
 
-function hasNoRoom({ hosts, lostHosts }: Replicas): boolean {
+function hasNoCapacity({ hosts, lostHosts }: Replicas): boolean {
   const isClosed = ({ obstacle, isEmptied, isOutdated }: ReplicaHost) =>
     obstacle !== undefined || isEmptied || isOutdated
   return hosts.length + lostHosts.length > 0 && hosts.every(isClosed)

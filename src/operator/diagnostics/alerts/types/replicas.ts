@@ -35,10 +35,10 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'too-few-replicas': {
     level: 'error',
     sentence: about =>
-      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.desired, 'replica')}: ${whyNoRoom(about)}. ${wayOut(about)}`,
+      say`${about.name} has ${about.replicas.serving} of ${count(about.replicas.desired, 'replica')}: ${whyNoCapacity(about)}. ${wayOut(about)}`,
     title: has('too few replicas'),
     cause: about =>
-      say`${about.replicas.serving} of ${about.replicas.desired} serve: ${whyNoRoom(about)}`,
+      say`${about.replicas.serving} of ${about.replicas.desired} serve: ${whyNoCapacity(about)}`,
     advice: about => [`${wayOut(about)}.`, shell`muster scale ${about.name}`],
   },
   'starts-fail': {
@@ -71,7 +71,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'no-other-place': {
     level: 'error',
     sentence: about =>
-      say`${about.name} has no other place, so replicas stay on the drained ${namesOf(stuckHosts(about.replicas))}: ${whyNoRoom(about)}. ${wayOut(about)}`,
+      say`${about.name} has no other place, so replicas stay on the drained ${namesOf(stuckHosts(about.replicas))}: ${whyNoCapacity(about)}. ${wayOut(about)}`,
     title: has('no other place'),
   },
   'missed-deploy': {
@@ -181,7 +181,7 @@ export function hostNote({ isEmptied, isOutdated, obstacle }: ReplicaHost): stri
 }
 
 /** Returns for example `web-1 and web-2 (no memory for more), web-3 (lost)`. */
-function whyNoRoom({ replicas }: ReplicasCase): string {
+function whyNoCapacity({ replicas }: ReplicasCase): string {
   const { hosts, lostHosts } = replicas
   const groups = [
     ...groupBy(hosts, hostNote),

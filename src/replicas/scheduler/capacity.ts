@@ -33,7 +33,7 @@ const FIRST_BYTES = 64 * MIB
 const RESERVE_SHARE = 0.05
 const RESERVE_BYTES_MAX = 512 * MIB
 
-export interface RoomFacts {
+export interface CapacityFacts {
   /** The replicas that this host has, also those that are stopping. */
   readonly replicas: number
   /** The most replicas that the tags can list. */
@@ -49,10 +49,10 @@ export interface RoomFacts {
 }
 
 /** Returns how many more replicas this host can start, and why none. */
-export function roomFor(
+export function capacityFor(
   template: ServiceSpec,
-  facts: RoomFacts,
-): { room: number; obstacle: Obstacle | undefined } {
+  facts: CapacityFacts,
+): { capacity: number; obstacle: Obstacle | undefined } {
   const { replicas, listedMax, hasImage, freeBytes, totalBytes, replicaBytes } = facts
   const max = hasFixedPort(template) ? 1 : (template.scale?.max_per_host ?? HOST_REPLICAS_MAX)
   const places = Math.min(max, template.pool === undefined ? max : listedMax) - replicas
@@ -60,10 +60,10 @@ export function roomFor(
   const mayTry =
     facts.isFirst && template.mem_limit === undefined && freeBytes - reserveBytes >= FIRST_BYTES
   const fitting = Math.max(Number(mayTry), Math.floor((freeBytes - reserveBytes) / replicaBytes))
-  if (places <= 0) return { room: 0, obstacle: 'full' }
-  if (hasImage !== true) return { room: 0, obstacle: hasImage === false ? 'no-image' : undefined }
-  if (fitting <= 0) return { room: 0, obstacle: 'no-memory' }
-  return { room: Math.min(places, fitting), obstacle: undefined }
+  if (places <= 0) return { capacity: 0, obstacle: 'full' }
+  if (hasImage !== true) return { capacity: 0, obstacle: hasImage === false ? 'no-image' : undefined }
+  if (fitting <= 0) return { capacity: 0, obstacle: 'no-memory' }
+  return { capacity: Math.min(places, fitting), obstacle: undefined }
 }
 
 /** Returns the memory that one more replica needs. A replica may grow to its limit. */

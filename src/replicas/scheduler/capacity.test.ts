@@ -1,10 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { makeServiceSpec, type ServiceSpec } from '../../host/supervisor/index.ts'
-import { replicaBytesOf, roomFor } from './room.ts'
+import { replicaBytesOf, capacityFor } from './capacity.ts'
 
 const GIB = 2 ** 30
 
-describe('the room of a host', () => {
+describe('the capacity of a host', () => {
   const scale = { min: 1, max: 9, down_after: 1_000 }
   const web = (more: Partial<ServiceSpec> = {}) =>
     makeServiceSpec('web', ['true'], { pool: 'web', hasAutoPort: true, scale, ...more })
@@ -19,17 +19,17 @@ describe('the room of a host', () => {
   }
 
   test('a host takes as many replicas as its memory holds beside a reserve', () => {
-    expect(roomFor(web(), facts)).toEqual({ room: 7, obstacle: undefined })
-    expect(roomFor(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
-      room: 0,
+    expect(capacityFor(web(), facts)).toEqual({ capacity: 7, obstacle: undefined })
+    expect(capacityFor(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
+      capacity: 0,
       obstacle: 'no-memory',
     })
   })
 
   test('a measurement that is too high does not keep a service down for good', () => {
-    expect(roomFor(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).room).toBe(
-      1,
-    )
+    expect(
+      capacityFor(web(), { ...facts, replicas: 0, replicaBytes: 99 * GIB, isFirst: true }).capacity,
+    ).toBe(1)
   })
 
   test('a container needs its memory limit, although it uses less', () => {
@@ -38,16 +38,22 @@ describe('the room of a host', () => {
   })
 
   test('max_per_host, a fixed port and the length of the tags limit the replicas', () => {
-    expect(roomFor(web({ scale: { ...scale, max_per_host: 3 } }), facts).room).toBe(2)
-    expect(roomFor(web({ hasAutoPort: false, port: 3000 }), facts)).toEqual({
-      room: 0,
+    expect(capacityFor(web({ scale: { ...scale, max_per_host: 3 } }), facts).capacity).toBe(2)
+    expect(capacityFor(web({ hasAutoPort: false, port: 3000 }), facts)).toEqual({
+      capacity: 0,
       obstacle: 'full',
     })
-    expect(roomFor(web(), { ...facts, listedMax: 2 }).room).toBe(1)
+    expect(capacityFor(web(), { ...facts, listedMax: 2 }).capacity).toBe(1)
   })
 
   test('a host without the image takes none, and says so only when the pull has failed', () => {
-    expect(roomFor(web(), { ...facts, hasImage: undefined })).toEqual({ room: 0, obstacle: undefined })
-    expect(roomFor(web(), { ...facts, hasImage: false })).toEqual({ room: 0, obstacle: 'no-image' })
+    expect(capacityFor(web(), { ...facts, hasImage: undefined })).toEqual({
+      capacity: 0,
+      obstacle: undefined,
+    })
+    expect(capacityFor(web(), { ...facts, hasImage: false })).toEqual({
+      capacity: 0,
+      obstacle: 'no-image',
+    })
   })
 })
