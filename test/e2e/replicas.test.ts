@@ -174,7 +174,7 @@ describe('with scale', { tags: 'long' }, () => {
     const [path, sinceMs] = [join(second.directory, 'muster.yaml'), Date.now()]
     const good = readFileSync(path, 'utf8')
     await tier.ask(balancer, 'drain', second.name, '--timeout', '2m')
-    for (const [change, obstacle] of [
+    for (const [change, unschedulable] of [
       [{ image: '127.0.0.1:1/none' }, 'no-image'],
       [{ mem_limit: '9000g' }, 'no-memory'],
     ] as const) {
@@ -184,7 +184,7 @@ describe('with scale', { tags: 'long' }, () => {
       await eventually(
         () => apiRequest(balancer.socket, 'GET /v1/members'),
         ({ members }) =>
-          members.some(({ tags }) => localReplicasIn(tags).get('web')?.obstacle === obstacle),
+          members.some(({ tags }) => localReplicasIn(tags).get('web')?.unschedulable === unschedulable),
       )
     }
     await tier.ask(balancer, 'drain', '--undo', second.name)

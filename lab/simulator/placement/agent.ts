@@ -165,7 +165,7 @@ export class Agent {
       max,
       replicas,
       capacity,
-      obstacle: capacity > 0 ? undefined : 'full',
+      unschedulable: capacity > 0 ? undefined : 'full',
       isEmptied,
       isOutdated,
       deploy: 0,

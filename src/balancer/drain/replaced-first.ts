@@ -30,7 +30,7 @@ export function remainingReplicas(
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
       // A host that has just started does not know its capacity yet.
       const hasCapacity = staying.some(
-        ({ capacity, obstacle }) => capacity > 0 || obstacle === undefined,
+        ({ capacity, unschedulable }) => capacity > 0 || unschedulable === undefined,
       )
       const count = local.serving + local.starting
       return {

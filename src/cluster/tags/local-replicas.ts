@@ -4,8 +4,14 @@
  * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
  * and already carries twice its usual load.
  */
-export const OBSTACLES = ['full', 'no-memory', 'no-image', 'starts-fail', 'hosts-missing'] as const
-export type Obstacle = (typeof OBSTACLES)[number]
+export const UNSCHEDULABLE_REASONS = [
+  'full',
+  'no-memory',
+  'no-image',
+  'starts-fail',
+  'hosts-missing',
+] as const
+export type UnschedulableReason = (typeof UNSCHEDULABLE_REASONS)[number]
 
 /** The replicas of one service on one host, as the host announces them in its tag. */
 export interface LocalReplicas {
@@ -26,8 +32,8 @@ export interface LocalReplicas {
   readonly marked: number
   /** 1 if the host can start more replicas now, else 0. The exact number would change with free memory. */
   readonly capacity: number
-  /** Set if `capacity` is 0. */
-  readonly obstacle: Obstacle | undefined
+  /** The reason why `capacity` is 0. */
+  readonly unschedulable: UnschedulableReason | undefined
   /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
   readonly isEmptied: boolean
   /** The host has missed a deploy. */
@@ -60,7 +66,7 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
     failed: 0,
     marked: 0,
     capacity: 0,
-    obstacle: undefined,
+    unschedulable: undefined,
     isEmptied: false,
     isOutdated: false,
     took: 0,

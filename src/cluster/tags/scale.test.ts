@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
-import { emptyLocalReplicas, OBSTACLES, type LocalReplicas } from './local-replicas.ts'
+import { emptyLocalReplicas, UNSCHEDULABLE_REASONS, type LocalReplicas } from './local-replicas.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { concurrenciesIn, localReplicasIn, localReplicasTags } from './scale.ts'
 import { poolTag } from './tags.ts'
@@ -20,7 +20,7 @@ const anyLocalReplicas = fc
     failed: onHost,
     marked: onHost,
     capacity: fc.nat(1),
-    obstacle: fc.constantFrom(undefined, ...OBSTACLES),
+    unschedulable: fc.constantFrom(undefined, ...UNSCHEDULABLE_REASONS),
     took: fc.nat(2 ** 31 - 1),
     megabytes: fc.nat(1_000),
     concurrency: fc.nat(64),

@@ -1,7 +1,12 @@
 /** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
 import { createHash } from 'node:crypto'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
-import { type BalancerView, OBSTACLES, type Peer, type LocalReplicas } from './local-replicas.ts'
+import {
+  type BalancerView,
+  UNSCHEDULABLE_REASONS,
+  type Peer,
+  type LocalReplicas,
+} from './local-replicas.ts'
 import {
   DOWN_TAG,
   isBalancer,
@@ -37,7 +42,7 @@ const FLAGS = {
   isUnstable: 'U',
   vetoesMove: 'V',
 } as const
-const OBSTACLE = 'x'
+const UNSCHEDULABLE = 'x'
 
 /** More lost hosts do not fit into the tag. The others are replaced when gossip has noticed them. */
 const DOWN_HOSTS_MAX = 16
@@ -47,9 +52,12 @@ const HASH_LENGTH = 3
 export function localReplicasTags(service: string, local: LocalReplicas): Tags {
   const numbers = keysOf(NUMBERS).map(key => (local[key] > 0 ? `${NUMBERS[key][0]}${local[key]}` : ''))
   const flags = keysOf(FLAGS).map(key => (local[key] ? FLAGS[key] : ''))
-  const obstacle = local.obstacle === undefined ? '' : OBSTACLE + OBSTACLES.indexOf(local.obstacle)
+  const unschedulable =
+    local.unschedulable === undefined
+      ? ''
+      : UNSCHEDULABLE + UNSCHEDULABLE_REASONS.indexOf(local.unschedulable)
   const pool = local.pool === undefined ? '' : `@${local.pool === service ? '' : local.pool}`
-  return { [localReplicasTag(service)]: [...numbers, ...flags, obstacle, pool].join('') || 'a0' }
+  return { [localReplicasTag(service)]: [...numbers, ...flags, unschedulable, pool].join('') || 'a0' }
 }
 
 /** Writes local replicas for the answer to a query. The text has the form of their tag, with the pool's whole name. */
@@ -112,7 +120,12 @@ function readLocalReplicas(service: string, value: string): LocalReplicas | unde
   if (keysOf(NUMBERS).some(key => numbers[key] > NUMBERS[key][1]) || numbers.max < numbers.min)
     return undefined
   const flags = mapValues(FLAGS, letter => byLetter.has(letter))
-  return { ...numbers, ...flags, obstacle: OBSTACLES[byLetter.get(OBSTACLE) ?? -1], pool }
+  return {
+    ...numbers,
+    ...flags,
+    unschedulable: UNSCHEDULABLE_REASONS[byLetter.get(UNSCHEDULABLE) ?? -1],
+    pool,
+  }
 }
 
 /** Returns a balancer's tag such as `muster.wanted=web:5,api:2`. @param wanted by pool */

@@ -88,7 +88,7 @@ export class Overview {
     const failing = this.known()
       .filter(replicas => ['', replicas.name, replicas.pool].includes(name))
       .flatMap(({ hosts }) => hosts)
-      .filter(({ obstacle }) => obstacle === 'no-image' || obstacle === 'starts-fail')
+      .filter(({ unschedulable }) => unschedulable === 'no-image' || unschedulable === 'starts-fail')
     return [...balancers, ...failing].map(node => node.name).filter(node => node !== serf.local().name)
   }
 }

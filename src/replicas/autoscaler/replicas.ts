@@ -29,7 +29,7 @@ export interface Replicas {
 
 export interface ReplicaHost extends LocalReplicas {
   readonly name: string
-  /** The words of the engine or of a replica that explain `obstacle`. */
+  /** The words of the engine or of a replica that explain `unschedulable`. */
   readonly detail?: string | undefined
 }
 

@@ -132,6 +132,6 @@ export class ScaledRestarts {
 function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   const staying = others.filter(({ isEmptied, isOutdated }) => !isEmptied && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
-  // Without capacity and without an obstacle, the host still asks its engine for the image.
-  return counted < own.desired && own.obstacle === undefined && !own.isEmptied
+  // Without capacity and without an unschedulable reason, the host still asks its engine for the image.
+  return counted < own.desired && own.unschedulable === undefined && !own.isEmptied
 }

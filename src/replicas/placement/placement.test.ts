@@ -49,7 +49,7 @@ class TestHost {
   constructor(own: Partial<OwnService>, peers: Peer[], saved?: SavedPlacement) {
     this.placement = new Placement(saved, 0)
     this.peers = peers
-    const { obstacle, isEmptied, isOutdated } = emptyLocalReplicas()
+    const { unschedulable, isEmptied, isOutdated } = emptyLocalReplicas()
     const usual = {
       name: 'web',
       capacity: 9,
@@ -57,7 +57,7 @@ class TestHost {
       startMsMax: 60_000,
       replicas: replicas('serving'),
     }
-    this.service = { ...LIMITS, ...usual, obstacle, isEmptied, isOutdated, deploy: 0, ...own }
+    this.service = { ...LIMITS, ...usual, unschedulable, isEmptied, isOutdated, deploy: 0, ...own }
   }
 
   set(fields: Partial<OwnService>): void {
@@ -258,7 +258,7 @@ test('a failed replica stays until its replacement serves', () => {
   host.peers = [peer('a', { starting: 1 }), peer('b')]
 
   expect(host.run(5_000)).toEqual([])
-  expect(host.local).toMatchObject({ failed: 1, capacity: 0, obstacle: 'starts-fail' })
+  expect(host.local).toMatchObject({ failed: 1, capacity: 0, unschedulable: 'starts-fail' })
   host.peers = [peer('a', { serving: 2 }), peer('b')]
   expect(host.run(1_000)).toEqual(['0 stop starts-fail'])
 })
@@ -282,23 +282,25 @@ test('a host that has lost most others carries twice its usual load, and all if 
   host.peers = names.map(name => peer(name, {}, 'failed'))
 
   expect(host.run(5_000)).toHaveLength(1)
-  expect(host.local?.obstacle).toBe('hosts-missing')
+  expect(host.local?.unschedulable).toBe('hosts-missing')
   host.peers.push(balancer('lb'))
   expect(host.run(5_000)).toHaveLength(4)
 })
 
 test('free memory that wavers does not change the announcement', () => {
-  const host = hostAtRest({ capacity: 0, obstacle: 'no-memory' })
+  const host = hostAtRest({ capacity: 0, unschedulable: 'no-memory' })
   const first = host.local
 
   for (let i = 0; i < 20; i++) {
     host.set(
-      i % 2 === 0 ? { capacity: 1, obstacle: undefined } : { capacity: 0, obstacle: 'no-memory' },
+      i % 2 === 0
+        ? { capacity: 1, unschedulable: undefined }
+        : { capacity: 0, unschedulable: 'no-memory' },
     )
     host.run(5_000)
     expect(host.local).toEqual(first)
   }
-  host.set({ capacity: 1, obstacle: undefined })
+  host.set({ capacity: 1, unschedulable: undefined })
   host.run(31_000)
   expect(host.local?.capacity).toBe(1)
 })

@@ -11,7 +11,7 @@ import type { View } from './view.ts'
 import { type Cause, isSameLocalReplicas, type OwnService, type World } from './world.ts'
 import {
   emptyLocalReplicas,
-  type Obstacle,
+  type UnschedulableReason,
   type LocalReplicas,
 } from '../../cluster/tags/local-replicas.ts'
 
@@ -147,7 +147,7 @@ export class ServicePlacement {
   ): LocalReplicas {
     const { min, max, pool, isEmptied, isOutdated, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
-    const obstacle = this.#obstacleOf(own, replicas, situation.pass, startsMax)
+    const unschedulable = this.#whyUnschedulable(own, replicas, situation.pass, startsMax)
     return emptyLocalReplicas({
       min,
       max,
@@ -156,8 +156,8 @@ export class ServicePlacement {
       serving: countOf(replicas.serving),
       starting: countOf(replicas.starting),
       failed: countOf(replicas.failed),
-      capacity: obstacle === undefined && own.capacity > 0 ? 1 : 0,
-      obstacle,
+      capacity: unschedulable === undefined && own.capacity > 0 ? 1 : 0,
+      unschedulable,
       isEmptied,
       isOutdated,
       took,
@@ -167,22 +167,22 @@ export class ServicePlacement {
     })
   }
 
-  #obstacleOf(
+  #whyUnschedulable(
     own: OwnService,
     replicas: SortedReplicas,
     pass: Pass,
     startsMax: number,
-  ): Obstacle | undefined {
+  ): UnschedulableReason | undefined {
     const isShortOfMemory = this.#isShortOfMemory(own, pass)
     if (replicas.failed.length > 0) return 'starts-fail'
     if (isShortOfMemory) return 'no-memory'
-    if (own.capacity <= 0) return own.obstacle
+    if (own.capacity <= 0) return own.unschedulable
     if (startsMax <= 0) return 'hosts-missing'
     return replicas.isBarred ? 'starts-fail' : undefined
   }
 
-  #isShortOfMemory({ capacity, obstacle, replicas }: OwnService, pass: Pass): boolean {
-    if (capacity <= 0 && obstacle === 'no-memory') {
+  #isShortOfMemory({ capacity, unschedulable, replicas }: OwnService, pass: Pass): boolean {
+    if (capacity <= 0 && unschedulable === 'no-memory') {
       this.#memoryShortage = { atMs: Infinity, replicas: replicas.length }
       return true
     }

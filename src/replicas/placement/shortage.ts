@@ -85,7 +85,7 @@ function deal(
   if (withCapacity.length > 0) return dealStarts(service, withCapacity, missing)
 
   // A barred host adds nothing to the failed replicas that the supervisors are trying again.
-  const barred = staying.filter(host => host.local.obstacle === 'starts-fail' && isInLine(host))
+  const barred = staying.filter(host => host.local.unschedulable === 'starts-fail' && isInLine(host))
   const untried = missing - total(staying, 'failed')
   if (barred.length > 0 && untried > 0) return dealStarts(service, barred, untried)
 

@@ -19,7 +19,7 @@ export interface Replica {
 
 /** A service with `scale` on this host. */
 export interface OwnService
-  extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'obstacle' | 'isEmptied' | 'isOutdated'> {
+  extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'unschedulable' | 'isEmptied' | 'isOutdated'> {
   readonly name: string
   /** The number of the last complete deploy. 0: none. */
   readonly deploy: number

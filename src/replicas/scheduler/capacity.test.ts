@@ -19,10 +19,10 @@ describe('the capacity of a host', () => {
   }
 
   test('a host takes as many replicas as its memory holds beside a reserve', () => {
-    expect(capacityFor(web(), facts)).toEqual({ capacity: 7, obstacle: undefined })
+    expect(capacityFor(web(), facts)).toEqual({ capacity: 7, unschedulable: undefined })
     expect(capacityFor(web(), { ...facts, freeBytes: 1.2 * GIB })).toEqual({
       capacity: 0,
-      obstacle: 'no-memory',
+      unschedulable: 'no-memory',
     })
   })
 
@@ -41,7 +41,7 @@ describe('the capacity of a host', () => {
     expect(capacityFor(web({ scale: { ...scale, max_per_host: 3 } }), facts).capacity).toBe(2)
     expect(capacityFor(web({ hasAutoPort: false, port: 3000 }), facts)).toEqual({
       capacity: 0,
-      obstacle: 'full',
+      unschedulable: 'full',
     })
     expect(capacityFor(web(), { ...facts, listedMax: 2 }).capacity).toBe(1)
   })
@@ -49,11 +49,11 @@ describe('the capacity of a host', () => {
   test('a host without the image takes none, and says so only when the pull has failed', () => {
     expect(capacityFor(web(), { ...facts, hasImage: undefined })).toEqual({
       capacity: 0,
-      obstacle: undefined,
+      unschedulable: undefined,
     })
     expect(capacityFor(web(), { ...facts, hasImage: false })).toEqual({
       capacity: 0,
-      obstacle: 'no-image',
+      unschedulable: 'no-image',
     })
   })
 })

@@ -6,7 +6,7 @@ import {
   messageOf,
   type Timer,
 } from '../../base/tools/index.ts'
-import type { Obstacle } from '../../cluster/tags/local-replicas.ts'
+import type { UnschedulableReason } from '../../cluster/tags/local-replicas.ts'
 import { hasFixedPort, type ServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
 
 /** Measures the memory of this host. */
@@ -20,7 +20,7 @@ export interface HostMemory {
 /** Why this host starts no replica of a service. `detail` is the engine's or the replica's own text. */
 export interface Problem {
   readonly service: string
-  readonly obstacle: Obstacle
+  readonly unschedulable: UnschedulableReason
   readonly detail: string | undefined
 }
 
@@ -52,7 +52,7 @@ export interface CapacityFacts {
 export function capacityFor(
   template: ServiceSpec,
   facts: CapacityFacts,
-): { capacity: number; obstacle: Obstacle | undefined } {
+): { capacity: number; unschedulable: UnschedulableReason | undefined } {
   const { replicas, listedMax, hasImage, freeBytes, totalBytes, replicaBytes } = facts
   const max = hasFixedPort(template) ? 1 : (template.scale?.max_per_host ?? HOST_REPLICAS_MAX)
   const places = Math.min(max, template.pool === undefined ? max : listedMax) - replicas
@@ -60,10 +60,11 @@ export function capacityFor(
   const mayTry =
     facts.isFirst && template.mem_limit === undefined && freeBytes - reserveBytes >= FIRST_BYTES
   const fitting = Math.max(Number(mayTry), Math.floor((freeBytes - reserveBytes) / replicaBytes))
-  if (places <= 0) return { capacity: 0, obstacle: 'full' }
-  if (hasImage !== true) return { capacity: 0, obstacle: hasImage === false ? 'no-image' : undefined }
-  if (fitting <= 0) return { capacity: 0, obstacle: 'no-memory' }
-  return { capacity: Math.min(places, fitting), obstacle: undefined }
+  if (places <= 0) return { capacity: 0, unschedulable: 'full' }
+  if (hasImage !== true)
+    return { capacity: 0, unschedulable: hasImage === false ? 'no-image' : undefined }
+  if (fitting <= 0) return { capacity: 0, unschedulable: 'no-memory' }
+  return { capacity: Math.min(places, fitting), unschedulable: undefined }
 }
 
 /** Returns the memory that one more replica needs. A replica may grow to its limit. */

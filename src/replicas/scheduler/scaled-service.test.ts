@@ -6,7 +6,7 @@ test('a leaving host waits for a host whose starts have failed earlier, but not 
   const own = emptyLocalReplicas({ desired: 2, serving: 2, isEmptied: true })
   const waitsFor = (other: Partial<LocalReplicas>) => isHandingOver(own, [emptyLocalReplicas(other)])
 
-  expect(waitsFor({ obstacle: 'starts-fail' })).toBe(true)
-  expect(waitsFor({ obstacle: 'starts-fail', failed: 2 })).toBe(false)
-  expect(waitsFor({ obstacle: 'full' })).toBe(false)
+  expect(waitsFor({ unschedulable: 'starts-fail' })).toBe(true)
+  expect(waitsFor({ unschedulable: 'starts-fail', failed: 2 })).toBe(false)
+  expect(waitsFor({ unschedulable: 'full' })).toBe(false)
 })

@@ -213,8 +213,8 @@ function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
 /** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
 export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   // A barred host announces no capacity, but it starts a replica that no other host can take.
-  const isLastResort = ({ obstacle, failed }: LocalReplicas) =>
-    obstacle === 'starts-fail' && failed === 0
+  const isLastResort = ({ unschedulable, failed }: LocalReplicas) =>
+    unschedulable === 'starts-fail' && failed === 0
   const isOneComing =
     sumOf(others, 'starting') + sumOf(others, 'capacity') > 0 || others.some(isLastResort)
   return own.serving > 0 && (isOneComing || sumOf(others, 'serving') + own.serving > own.desired)

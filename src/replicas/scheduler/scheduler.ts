@@ -175,10 +175,10 @@ export class Scheduler {
 
   /** Says for which services this host starts no more replicas, and why. */
   problems(): Problem[] {
-    return [...this.#locals].flatMap(([service, { obstacle }]) => {
-      const hasDetail = obstacle === 'no-image' || obstacle === 'starts-fail'
+    return [...this.#locals].flatMap(([service, { unschedulable }]) => {
+      const hasDetail = unschedulable === 'no-image' || unschedulable === 'starts-fail'
       const detail = hasDetail ? this.#services.get(service)?.detail : undefined
-      return obstacle === undefined ? [] : { service, obstacle, detail }
+      return unschedulable === undefined ? [] : { service, unschedulable, detail }
     })
   }
 

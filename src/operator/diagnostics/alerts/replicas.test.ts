@@ -80,7 +80,7 @@ function factsOf(ring: Ring) {
 }
 
 const doctorOn = (ring: Ring) => alertsOf({ ...factsOf(ring), searchTerm: undefined })
-const without = (obstacle: LocalReplicas['obstacle']) => ({ capacity: 0, obstacle })
+const without = (unschedulable: LocalReplicas['unschedulable']) => ({ capacity: 0, unschedulable })
 const EMPTY_POOL = { pools: [{ ...POOL, ready: 0, servers: 0 }] }
 const ASLEEP = { min: 0, wanted: 0, reason: { code: 'asleep' } } as const
 

@@ -1,10 +1,10 @@
 /** Answers the questions about replicas that rules and sentences share. */
 import { sumOf } from '../../../base/tools/index.ts'
-import type { Obstacle } from '../../../cluster/tags/local-replicas.ts'
+import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandTrouble, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 
-/** True if replicas are missing, and no host can start one. A host that pulls its image has no obstacle. */
+/** True if replicas are missing, and no host can start one. A host that pulls its image has no unschedulable reason. */
 export function isBlocked(replicas: Replicas): boolean {
   return replicas.serving + replicas.starting < replicas.desired && hasNoCapacity(replicas)
 }
@@ -17,8 +17,11 @@ export function stuckHosts(replicas: Replicas): ReplicaHost[] {
   return isStuck ? replicas.hosts.filter(({ isEmptied, serving }) => isEmptied && serving > 0) : []
 }
 
-export function hostsWith({ replicas }: ReplicasCase, obstacle: Obstacle): ReplicaHost[] {
-  return replicas.hosts.filter(host => host.obstacle === obstacle && !host.isEmptied)
+export function hostsWith(
+  { replicas }: ReplicasCase,
+  unschedulable: UnschedulableReason,
+): ReplicaHost[] {
+  return replicas.hosts.filter(host => host.unschedulable === unschedulable && !host.isEmptied)
 }
 
 /** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
@@ -54,7 +57,7 @@ export function replicasOfInstance({ facts, service }: Case): Replicas | undefin
 }
 
 function hasNoCapacity({ hosts, lostHosts }: Replicas): boolean {
-  const isClosed = ({ obstacle, isEmptied, isOutdated }: ReplicaHost) =>
-    obstacle !== undefined || isEmptied || isOutdated
+  const isClosed = ({ unschedulable, isEmptied, isOutdated }: ReplicaHost) =>
+    unschedulable !== undefined || isEmptied || isOutdated
   return hosts.length + lostHosts.length > 0 && hosts.every(isClosed)
 }

@@ -18,7 +18,9 @@ export function scaleReport(replicas: Replicas): ScaleReport {
     isLost: false,
     // With a fixed port, each host that runs a replica is at its limit.
     note: hostNote(
-      host.obstacle === 'full' && !isBlocked(replicas) ? { ...host, obstacle: undefined } : host,
+      host.unschedulable === 'full' && !isBlocked(replicas)
+        ? { ...host, unschedulable: undefined }
+        : host,
     ),
   }))
   const lost = replicas.lostHosts.map(host => ({

@@ -10,7 +10,7 @@ import {
   say,
   shell,
 } from '../../../../base/tools/index.ts'
-import type { Obstacle } from '../../../../cluster/tags/local-replicas.ts'
+import type { UnschedulableReason } from '../../../../cluster/tags/local-replicas.ts'
 import {
   type ReplicaHost,
   type Replicas,
@@ -165,7 +165,7 @@ export const REPLICA_HOST_ALERTS = typesOf<Case>('member')({
 
 const GROUPS_MAX = 4
 
-const OBSTACLE_NOTES: Readonly<Record<Obstacle, string>> = {
+const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   full: 'at its limit',
   'no-memory': 'no memory for more',
   'no-image': 'no image',
@@ -174,10 +174,10 @@ const OBSTACLE_NOTES: Readonly<Record<Obstacle, string>> = {
 }
 
 /** Says in a few words why a host takes no more replicas. Empty if it does. */
-export function hostNote({ isEmptied, isOutdated, obstacle }: ReplicaHost): string {
+export function hostNote({ isEmptied, isOutdated, unschedulable }: ReplicaHost): string {
   if (isEmptied) return 'drained'
   if (isOutdated) return 'missed a deploy'
-  return obstacle === undefined ? '' : OBSTACLE_NOTES[obstacle]
+  return unschedulable === undefined ? '' : UNSCHEDULABLE_NOTES[unschedulable]
 }
 
 /** Returns for example `web-1 and web-2 (no memory for more), web-3 (lost)`. */
