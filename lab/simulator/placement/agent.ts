@@ -155,7 +155,7 @@ export class Agent {
   }
 
   #ownService({ name, pool, min, max, perHost }: Service): OwnService {
-    const { isEmptied, isOutdated } = this.#machine
+    const { isDrained, isOutdated } = this.#machine
     const replicas = this.#machine.replicas.of(name)
     const capacity = perHost - replicas.length
     return {
@@ -166,7 +166,7 @@ export class Agent {
       replicas,
       capacity,
       unschedulable: capacity > 0 ? undefined : 'full',
-      isEmptied,
+      isDrained,
       isOutdated,
       deploy: 0,
       override: undefined,

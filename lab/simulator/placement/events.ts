@@ -52,7 +52,7 @@ export const EVENTS = {
   'host drained': {
     isPlanned: true,
     takes: 'host',
-    script: (fleet, hosts) => flag(fleet, hosts, 'isEmptied'),
+    script: (fleet, hosts) => flag(fleet, hosts, 'isDrained'),
   },
   'host outdated': {
     isPlanned: true,
@@ -170,7 +170,7 @@ function* failStarts(fleet: Fleet, hosts: readonly Machine[]): Script {
   for (const host of hosts) host.replicas.repair(service)
 }
 
-function* flag(fleet: Fleet, hosts: readonly Machine[], key: 'isEmptied' | 'isOutdated'): Script {
+function* flag(fleet: Fleet, hosts: readonly Machine[], key: 'isDrained' | 'isOutdated'): Script {
   setFlag(hosts, key, true)
   yield fleet.between(2_000, 30_000)
   setFlag(hosts, key, false)
@@ -181,11 +181,11 @@ function* drainUnheard(fleet: Fleet, hosts: readonly Machine[]): Script {
   yield* changeNumbers(fleet)
   yield fleet.between(0, 1_000)
   for (const host of hosts) fleet.ring.member(host.name).slow(fleet.between(1_000, 4_000))
-  yield* flag(fleet, hosts, 'isEmptied')
+  yield* flag(fleet, hosts, 'isDrained')
 }
 
 function* reboot(fleet: Fleet, hosts: readonly Machine[]): Script {
-  setFlag(hosts, 'isEmptied', true)
+  setFlag(hosts, 'isDrained', true)
   const hasReplicas = () =>
     hosts.some(host => fleet.config.services.some(({ name }) => host.replicas.of(name).length > 0))
   for (let ms = 0; ms < HAND_OVER_MS && hasReplicas(); ms += 100) yield 100
@@ -194,7 +194,7 @@ function* reboot(fleet: Fleet, hosts: readonly Machine[]): Script {
   // Replicas that had no other place are lost. That can only happen among other faults.
   for (const host of hosts) host.switchOff()
   yield fleet.between(2_000, 30_000)
-  setFlag(hosts, 'isEmptied', false)
+  setFlag(hosts, 'isDrained', false)
   for (const host of hosts) host.boot()
 }
 
@@ -211,7 +211,7 @@ function* changeNumbers(fleet: Fleet): Script {
   yield 0
 }
 
-function setFlag(hosts: readonly Machine[], key: 'isEmptied' | 'isOutdated', value: boolean): void {
+function setFlag(hosts: readonly Machine[], key: 'isDrained' | 'isOutdated', value: boolean): void {
   for (const host of hosts) {
     host[key] = value
     host.agent?.wake()

@@ -88,14 +88,14 @@ test('the first replica starts without a delay, and only once', () => {
   expect(countsDuring(fleet, 30_000).starts).toBe(0)
 })
 
-test('all replicas of an emptied host are replaced at once, and come back one at a time', () => {
+test('all replicas of a drained host are replaced at once, and come back one at a time', () => {
   const fleet = fleetOf(3, { min: 12 })
   const host = fleet.machine('m1')
 
-  host.isEmptied = true
+  host.isDrained = true
   host.agent?.wake()
   expect(msUntilExact(fleet)).toBeLessThan(4_000 + START_MS_MAX)
-  host.isEmptied = false
+  host.isDrained = false
   host.agent?.wake()
   const counts = new Set<number>()
   fleet.ring.runUntil(() => counts.add(fleet.serving('web')).size === 0, 60_000)
@@ -147,11 +147,11 @@ test('when a drain is undone, the other host has all replicas only for the time 
   const fleet = fleetOf(2, {})
   const host = fleet.machine('m2')
 
-  for (const isEmptied of [true, false]) {
-    host.isEmptied = isEmptied
+  for (const isDrained of [true, false]) {
+    host.isDrained = isDrained
     host.agent?.wake()
-    fleet.clock.advance(isEmptied ? 10_000 : 500 + START_MS_MAX)
-    expect(host.replicas.serving('web')).toBe(isEmptied ? 0 : 1)
+    fleet.clock.advance(isDrained ? 10_000 : 500 + START_MS_MAX)
+    expect(host.replicas.serving('web')).toBe(isDrained ? 0 : 1)
   }
 })
 
@@ -192,11 +192,11 @@ test('a version that crashes everywhere is tried a few times, and is back soon a
   expect(msUntilExact(fleet)).toBeLessThan(35_000) // the supervisor pauses for up to 30 s
 })
 
-test('if N does not fit, as many replicas run as fit, and those of an emptied host stay', () => {
+test('if N does not fit, as many replicas run as fit, and those of a drained host stay', () => {
   const fleet = fleetOf(3, { perHost: 1 })
 
   fleet.wanted.set('web', 5)
-  fleet.machine('m1').isEmptied = true
+  fleet.machine('m1').isDrained = true
 
   expect(countsDuring(fleet, 120_000)).toMatchObject({ starts: 0, stops: 0 })
 })

@@ -76,7 +76,7 @@ export class Fleet implements FleetPart {
       return (
         all.length === this.desiredOf(service) &&
         all.every(({ state }) => state === 'serving') &&
-        hosts.every(host => !host.isEmptied && !host.isOutdated)
+        hosts.every(host => !host.isDrained && !host.isOutdated)
       )
     })
   }

@@ -12,7 +12,7 @@ export class Machine implements MachinePart {
   agent: Agent | undefined
   disk: { readonly saved: SavedPlacement; readonly atMs: number } | undefined
   isOn = false
-  isEmptied = false
+  isDrained = false
   isOutdated = false
   readonly #fleet: FleetPart
   /** Counts the power cuts. A timer of an earlier life does nothing. */

@@ -59,7 +59,7 @@ export interface MachinePart {
   readonly isHost: boolean
   readonly isBalancer: boolean
   readonly isRunning: boolean
-  readonly isEmptied: boolean
+  readonly isDrained: boolean
   readonly isOutdated: boolean
   readonly disk: { readonly saved: SavedPlacement; readonly atMs: number } | undefined
   readonly replicas: {

@@ -152,7 +152,8 @@ export class BalancerDrains {
     const record = effectiveDrain ?? this.active().find(drain => appliesTo(drain, server))
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
-    if (isSuspended && this.#isReplacedFirst(record, server)) return { code: 'emptied', by: record.by }
+    if (isSuspended && this.#isReplacedFirst(record, server))
+      return { code: 'host-drained', by: record.by }
     return {
       ...reasonOf(record),
       since: new Date(record.atMs).toISOString(),

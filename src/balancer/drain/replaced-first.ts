@@ -1,4 +1,4 @@
-/** A host with `scale` is emptied: other hosts start its replicas, and only then it drains its own. */
+/** The drain of a host with `scale`: other hosts start its replicas first, and only then it drains its own. */
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { DrainTarget } from './drains.ts'
@@ -26,7 +26,7 @@ export function remainingReplicas(
       const others = alive.flatMap(({ name, tags }) =>
         name === server ? [] : (localReplicasIn(tags).get(service) ?? []),
       )
-      const staying = others.filter(({ isEmptied }) => !isEmptied)
+      const staying = others.filter(({ isDrained }) => !isDrained)
       const replicas = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
       // A host that has just started does not know its capacity yet.
       const hasCapacity = staying.some(

@@ -28,7 +28,7 @@ type Cause =
   /** The server hangs or fails, while others of its pool answer. */
   | { readonly code: 'ejected'; readonly cause: Outlier['cause'] }
   /** An operator has drained the server's host, which stops the server when another host has replaced it. */
-  | { readonly code: 'emptied'; readonly by: string }
+  | { readonly code: 'host-drained'; readonly by: string }
   /** The server's host has missed a deploy, and servers with the new version take traffic. */
   | { readonly code: 'outdated' }
   /** The server's list gives it a lower priority, and other servers take traffic. */

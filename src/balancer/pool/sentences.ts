@@ -20,7 +20,8 @@ export const SERVER_REASONS: Sentences<Reason> = {
   draining: 'its own agent drains it',
   drained: ({ by, since, note, undo, heldBack }) =>
     say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: muster drain --undo ${undo}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
-  emptied: ({ by }) => say`${by} has drained its host; it serves until another host has replaced it`,
+  'host-drained': ({ by }) =>
+    say`${by} has drained its host; it serves until another host has replaced it`,
   failed: 'its member failed, but HAProxy checks the server itself',
   'failed-answers': 'its member failed, but it answers this balancer; HAProxy does not check it',
   'failed-silent': 'its member failed, and it does not answer this balancer; HAProxy does not check it',

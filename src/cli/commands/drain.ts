@@ -27,7 +27,7 @@ export const command: CommandSpec = {
     option('--yes', 'drain a balancer even if the move of its address breaks connections'),
   ],
   notes:
-    'A host with `scale` is emptied: other hosts start its replicas first. A balancer hands over its shared addresses. ' +
+    'On a host with `scale`, the replicas serve until other hosts have replaced them. A balancer hands over its shared addresses. ' +
     'Exit status 0: no request is open. 1: somebody has undone the drain. ' +
     '4: refused, because too few servers would remain, or an address cannot move. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
@@ -148,10 +148,8 @@ function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): strin
   const server = printable(drain.server)
   const hint = `to undo: muster drain --undo ${server}`
   if (drain.takenBack) return `somebody has undone the drain of ${server}`
-  if (!hasWaited && drain.replicas !== undefined && !drain.forced)
-    return `${server} is being emptied (${progressText(drain)}); ${hint}`
-  if (!hasWaited && drain.addresses !== undefined)
-    return `${server} is being drained (${progressText(drain)}); ${hint}`
+  const handsOver = (drain.replicas !== undefined && !drain.forced) || drain.addresses !== undefined
+  if (!hasWaited && handsOver) return `${server} is being drained (${progressText(drain)}); ${hint}`
   if (!hasWaited) return `${server} takes no new clients (${progressText(drain)}); ${hint}`
   if (problem !== undefined)
     return `${problem}; ${drainRemainsText(drain)}; the number of open requests is not known; ${hint}`

@@ -35,7 +35,7 @@ export interface LocalReplicas {
   /** The reason why `capacity` is 0. */
   readonly unschedulable: UnschedulableReason | undefined
   /** The host is drained, or is leaving. Its replicas serve until they are replaced. */
-  readonly isEmptied: boolean
+  readonly isDrained: boolean
   /** The host has missed a deploy. */
   readonly isOutdated: boolean
   /** The number of the deploy whose version the host has. 0: its agent has just started, and has not told it. */
@@ -67,7 +67,7 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
     marked: 0,
     capacity: 0,
     unschedulable: undefined,
-    isEmptied: false,
+    isDrained: false,
     isOutdated: false,
     took: 0,
     stopping: 0,

@@ -25,7 +25,7 @@ const anyLocalReplicas = fc
     megabytes: fc.nat(1_000),
     concurrency: fc.nat(64),
     stopping: fc.nat(9),
-    isEmptied: fc.boolean(),
+    isDrained: fc.boolean(),
     isOutdated: fc.boolean(),
     isSettling: fc.boolean(),
     isUnstable: fc.boolean(),

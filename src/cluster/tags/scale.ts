@@ -36,7 +36,7 @@ const NUMBERS = {
   took: ['t', 9_999_999_999],
 } as const
 const FLAGS = {
-  isEmptied: 'E',
+  isDrained: 'E',
   isOutdated: 'O',
   isSettling: 'S',
   isUnstable: 'U',
@@ -157,7 +157,7 @@ export function balancerViewIn(tags: Tags): BalancerView | undefined {
 }
 
 /**
- * Returns a member as placement sees it. A leaving member counts as alive: its tags say that it is emptied.
+ * Returns a member as placement sees it. A leaving member counts as alive: its tags say that it is drained.
  * After a leave during a split, a member can seem to be leaving long after it has come back.
  */
 export function peerOf({ name, status, tags }: SerfMember): Peer {

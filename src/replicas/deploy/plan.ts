@@ -154,7 +154,7 @@ function localReplicasByHost(service: string, members: readonly Member[]): Map<s
 function rankOf(local: LocalReplicas | undefined): number {
   if (local === undefined) return 0
   if (local.serving + local.starting === 0) return 2
-  return local.serving > 0 && !local.isOutdated && !local.isEmptied ? 0 : 1
+  return local.serving > 0 && !local.isOutdated && !local.isDrained ? 0 : 1
 }
 
 function lostHosts({ members, statuses }: ObservedRing, pools: readonly string[]): LostHost[] {

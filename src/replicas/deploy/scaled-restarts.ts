@@ -130,8 +130,8 @@ export class ScaledRestarts {
 
 /** True while the ring has too few replicas, and the next one may go to this host. */
 function mayStartOne(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
-  const staying = others.filter(({ isEmptied, isOutdated }) => !isEmptied && !isOutdated)
+  const staying = others.filter(({ isDrained, isOutdated }) => !isDrained && !isOutdated)
   const counted = staying.reduce((sum, { serving, starting }) => sum + serving + starting, 0)
   // Without capacity and without an unschedulable reason, the host still asks its engine for the image.
-  return counted < own.desired && own.unschedulable === undefined && !own.isEmptied
+  return counted < own.desired && own.unschedulable === undefined && !own.isDrained
 }

@@ -25,9 +25,9 @@ export function hostOf(
   )
 }
 
-/** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for an emptied one. */
-export function leaveRankOf({ isEmptied, isOutdated }: LocalReplicas): number {
-  return isEmptied ? 2 : Number(isOutdated)
+/** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for a drained one. */
+export function leaveRankOf({ isDrained, isOutdated }: LocalReplicas): number {
+  return isDrained ? 2 : Number(isOutdated)
 }
 
 export function total(
@@ -58,7 +58,7 @@ export function dealStarts(
 }
 
 /**
- * Deals out drains, and returns how many each host gets. The order: emptied, outdated and unstable hosts, most
+ * Deals out drains, and returns how many each host gets. The order: drained, outdated and unstable hosts, most
  * replicas of the service, most other replicas, rendezvous hash. But an unstable host keeps one replica, if
  * only one other host would have any.
  */

@@ -49,7 +49,7 @@ class TestHost {
   constructor(own: Partial<OwnService>, peers: Peer[], saved?: SavedPlacement) {
     this.placement = new Placement(saved, 0)
     this.peers = peers
-    const { unschedulable, isEmptied, isOutdated } = emptyLocalReplicas()
+    const { unschedulable, isDrained, isOutdated } = emptyLocalReplicas()
     const usual = {
       name: 'web',
       capacity: 9,
@@ -57,7 +57,7 @@ class TestHost {
       startMsMax: 60_000,
       replicas: replicas('serving'),
     }
-    this.service = { ...LIMITS, ...usual, unschedulable, isEmptied, isOutdated, deploy: 0, ...own }
+    this.service = { ...LIMITS, ...usual, unschedulable, isDrained, isOutdated, deploy: 0, ...own }
   }
 
   set(fields: Partial<OwnService>): void {
@@ -225,7 +225,7 @@ test('a replica is drained only if the answers confirm the surplus', () => {
   }
 
   expect(drainIf({})).toEqual(['1000 stop too-many'])
-  for (const answer of [{ serving: 0 }, { marked: 1 }, { desired: 4 }, { isEmptied: true }])
+  for (const answer of [{ serving: 0 }, { marked: 1 }, { desired: 4 }, { isDrained: true }])
     expect(drainIf(answer)).toEqual([])
 })
 
@@ -305,7 +305,7 @@ test('free memory that wavers does not change the announcement', () => {
   expect(host.local?.capacity).toBe(1)
 })
 
-test('whatever members claim, a host starts no more than its capacity, and an emptied host nothing', () => {
+test('whatever members claim, a host starts no more than its capacity, and a drained host nothing', () => {
   const count = fc.constantFrom(0, 0, 1, 200)
   const desired = fc.constantFrom(0, 3, 1_000)
   const claim = fc.record({
@@ -317,7 +317,7 @@ test('whatever members claim, a host starts no more than its capacity, and an em
     failed: count,
     marked: count,
     capacity: count,
-    isEmptied: fc.boolean(),
+    isDrained: fc.boolean(),
   })
   let starts = 0
 
@@ -326,15 +326,15 @@ test('whatever members claim, a host starts no more than its capacity, and an em
       fc.array(claim, { maxLength: 3 }),
       fc.nat(4),
       fc.boolean(),
-      (claims, capacity, isEmptied) => {
+      (claims, capacity, isDrained) => {
         const host = new TestHost(
-          { capacity, isEmptied },
+          { capacity, isDrained },
           claims.map((fields, i) => peer(`m${i}`, fields)),
         )
         const lines = host.run(30_000).filter(line => line.includes('start '))
         starts += lines.length
         expect(host.service.capacity).toBeGreaterThanOrEqual(0)
-        if (isEmptied) expect(lines).toEqual([])
+        if (isDrained) expect(lines).toEqual([])
       },
     ),
   )

@@ -145,7 +145,7 @@ export class ServicePlacement {
     situation: Situation,
     startsMax: number,
   ): LocalReplicas {
-    const { min, max, pool, isEmptied, isOutdated, took = 0 } = own
+    const { min, max, pool, isDrained, isOutdated, took = 0 } = own
     const countOf = (names: readonly string[]) => Math.min(names.length, HOST_REPLICAS_MAX)
     const unschedulable = this.#whyUnschedulable(own, replicas, situation.pass, startsMax)
     return emptyLocalReplicas({
@@ -158,7 +158,7 @@ export class ServicePlacement {
       failed: countOf(replicas.failed),
       capacity: unschedulable === undefined && own.capacity > 0 ? 1 : 0,
       unschedulable,
-      isEmptied,
+      isDrained,
       isOutdated,
       took,
       vetoesMove: own.isDeploying === true,
@@ -280,5 +280,5 @@ function failedToStop(view: View): number {
 
 function drainCauseOf({ self: { name, local }, desired }: View): Cause {
   if (leaveRankOf(local) === 0) return { code: 'too-many', desired }
-  return { code: local.isEmptied ? 'host-emptied' : 'host-outdated', host: name }
+  return { code: local.isDrained ? 'host-drained' : 'host-outdated', host: name }
 }

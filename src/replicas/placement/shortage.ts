@@ -42,7 +42,7 @@ export class Shortage {
     if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
     const leaving = hosts.find(({ local }) => leaveRankOf(local) > 0 && local.serving > 0)
     if (leaving === undefined) return { code: 'too-few', desired }
-    return { code: leaving.local.isEmptied ? 'host-emptied' : 'host-outdated', host: leaving.name }
+    return { code: leaving.local.isDrained ? 'host-drained' : 'host-outdated', host: leaving.name }
   }
 
   reset(): void {

@@ -19,7 +19,7 @@ export interface Replica {
 
 /** A service with `scale` on this host. */
 export interface OwnService
-  extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'unschedulable' | 'isEmptied' | 'isOutdated'> {
+  extends Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'unschedulable' | 'isDrained' | 'isOutdated'> {
   readonly name: string
   /** The number of the last complete deploy. 0: none. */
   readonly deploy: number
@@ -50,7 +50,7 @@ export interface World {
 /** Why a replica starts or stops. */
 export type Cause =
   | { readonly code: 'too-few' | 'too-many'; readonly desired: number }
-  | { readonly code: 'host-lost' | 'host-emptied' | 'host-outdated'; readonly host: string }
+  | { readonly code: 'host-lost' | 'host-drained' | 'host-outdated'; readonly host: string }
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
 
 export type Effect =

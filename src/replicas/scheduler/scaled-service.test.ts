@@ -3,7 +3,7 @@ import { emptyLocalReplicas, type LocalReplicas } from '../../cluster/tags/local
 import { isHandingOver } from './scaled-service.ts'
 
 test('a leaving host waits for a host whose starts have failed earlier, but not for one whose starts fail now', () => {
-  const own = emptyLocalReplicas({ desired: 2, serving: 2, isEmptied: true })
+  const own = emptyLocalReplicas({ desired: 2, serving: 2, isDrained: true })
   const waitsFor = (other: Partial<LocalReplicas>) => isHandingOver(own, [emptyLocalReplicas(other)])
 
   expect(waitsFor({ unschedulable: 'starts-fail' })).toBe(true)

@@ -89,10 +89,10 @@ export class ScaledService {
 
   /** Returns the fields of `LocalReplicas` that placement does not know. */
   factsToAnnounce({
-    isEmptied,
+    isDrained,
   }: LocalReplicas): Pick<LocalReplicas, 'megabytes' | 'stopping' | 'concurrency'> {
     // Only a drain of the host waits for them, and each change of the tag is gossiped.
-    const stopping = isEmptied ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
+    const stopping = isDrained ? this.instances().filter(({ isSurplus }) => isSurplus).length : 0
     return {
       megabytes: Math.ceil((this.#measuredBytes ?? 0) / MIB),
       concurrency: Math.ceil(this.template.scale.concurrency ?? 0),
@@ -164,7 +164,7 @@ export class ScaledService {
       startMsMax: this.startMsMax,
       replicas,
       ...capacity,
-      isEmptied: isLeaving || this.isRemoved || this.#isDrained(peers),
+      isDrained: isLeaving || this.isRemoved || this.#isDrained(peers),
       ...this.version.forPlacement(),
     }
   }
@@ -203,7 +203,7 @@ export class ScaledService {
 
 /** Returns the local replicas of the other alive hosts that can keep or take replicas of a service. */
 export function stayingHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
-  return aliveHosts(peers, service).filter(({ isEmptied }) => !isEmptied)
+  return aliveHosts(peers, service).filter(({ isDrained }) => !isDrained)
 }
 
 function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {

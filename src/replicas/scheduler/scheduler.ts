@@ -445,7 +445,7 @@ export class Scheduler {
       if (own.pool === undefined) continue
       const locals = [own, ...stayingHosts(this.#peers, service)]
       const isShort = sumOf(locals, 'serving') + sumOf(locals, 'starting') < own.desired
-      if (isShort && !own.isEmptied && sumOf(locals, 'capacity') === 0)
+      if (isShort && !own.isDrained && sumOf(locals, 'capacity') === 0)
         this.#deps.supervisor.hurry(service)
     }
   }
@@ -513,7 +513,7 @@ export class Scheduler {
 function urgencyOf({ code }: Cause): Urgency {
   if (code === 'too-many' || code === 'not-needed') return 'unasked'
   if (code === 'starts-fail') return 'failed'
-  return code === 'host-emptied' ? 'graceful' : 'urgent'
+  return code === 'host-drained' ? 'graceful' : 'urgent'
 }
 
 function templatesOf(supervisor: Supervisor): Template[] {

@@ -36,8 +36,8 @@ function placementCause(cause: Cause | undefined): string | undefined {
       return say`the ring has more than ${cause.desired}`
     case 'host-lost':
       return say`${cause.host} is lost`
-    case 'host-emptied':
-      return say`${cause.host} is being emptied`
+    case 'host-drained':
+      return say`${cause.host} is being drained`
     case 'host-outdated':
       return say`${cause.host} has missed a deploy`
     case 'rebalance':

@@ -145,7 +145,7 @@ test.each<[string, Ring, string]>([
   ],
   [
     'no-other-place',
-    { a: without('full'), b: { isEmptied: true } },
+    { a: without('full'), b: { isDrained: true } },
     'web has no other place, so replicas stay on the drained b',
   ],
   ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web that lb-9 has reported'],
@@ -183,7 +183,7 @@ test.each<[string, Ring]>([
       facts: { servers: [{ ...SERVER, name: 'b', state: 'entering' }] },
     },
   ],
-  ['a drained host waits for its replacements', { b: { isEmptied: true } }],
+  ['a drained host waits for its replacements', { b: { isDrained: true } }],
   [
     'the only host with capacity still pulls its image',
     { a: without('full'), b: { serving: 0, capacity: 0 } },

@@ -11,17 +11,17 @@ export function isBlocked(replicas: Replicas): boolean {
 
 /** Returns the drained hosts whose replicas must stay, because no other host can take them. */
 export function stuckHosts(replicas: Replicas): ReplicaHost[] {
-  const others = replicas.hosts.filter(({ isEmptied }) => !isEmptied)
+  const others = replicas.hosts.filter(({ isDrained }) => !isDrained)
   const isStuck =
     sumOf(others, 'serving') + sumOf(others, 'starting') < replicas.desired && hasNoCapacity(replicas)
-  return isStuck ? replicas.hosts.filter(({ isEmptied, serving }) => isEmptied && serving > 0) : []
+  return isStuck ? replicas.hosts.filter(({ isDrained, serving }) => isDrained && serving > 0) : []
 }
 
 export function hostsWith(
   { replicas }: ReplicasCase,
   unschedulable: UnschedulableReason,
 ): ReplicaHost[] {
-  return replicas.hosts.filter(host => host.unschedulable === unschedulable && !host.isEmptied)
+  return replicas.hosts.filter(host => host.unschedulable === unschedulable && !host.isDrained)
 }
 
 /** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
@@ -57,7 +57,7 @@ export function replicasOfInstance({ facts, service }: Case): Replicas | undefin
 }
 
 function hasNoCapacity({ hosts, lostHosts }: Replicas): boolean {
-  const isClosed = ({ unschedulable, isEmptied, isOutdated }: ReplicaHost) =>
-    unschedulable !== undefined || isEmptied || isOutdated
+  const isClosed = ({ unschedulable, isDrained, isOutdated }: ReplicaHost) =>
+    unschedulable !== undefined || isDrained || isOutdated
   return hosts.length + lostHosts.length > 0 && hosts.every(isClosed)
 }

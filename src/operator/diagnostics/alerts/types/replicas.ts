@@ -174,8 +174,8 @@ const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
 }
 
 /** Says in a few words why a host takes no more replicas. Empty if it does. */
-export function hostNote({ isEmptied, isOutdated, unschedulable }: ReplicaHost): string {
-  if (isEmptied) return 'drained'
+export function hostNote({ isDrained, isOutdated, unschedulable }: ReplicaHost): string {
+  if (isDrained) return 'drained'
   if (isOutdated) return 'missed a deploy'
   return unschedulable === undefined ? '' : UNSCHEDULABLE_NOTES[unschedulable]
 }
