@@ -4,7 +4,7 @@ import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
-import { type HostServices, turnMsOf } from './services/services.ts'
+import { type HostServices, budgetWaitMsOf } from './services/services.ts'
 
 interface AgentParts {
   readonly node: string
@@ -155,7 +155,7 @@ export class Agent {
     const { services, supervisor, components, clock, log } = this.#parts
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
-    await this.#withPatience(leave ? turnMsOf(drainMsMax) : 0, patience =>
+    await this.#withPatience(leave ? budgetWaitMsOf(drainMsMax) : 0, patience =>
       components.prepareToLeave(patience),
     )
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs })

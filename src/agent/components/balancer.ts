@@ -58,7 +58,7 @@ export async function startBalancer(
       'GET /v1/certificates': (_request, { ip = '?' }) => certificates?.shareWith(ip) ?? {},
     },
     alerts: () => [...(balancing?.alerts() ?? []), ...certificateAlerts(reportDeps)],
-    prepareToLeave: () => balancing?.drains.stopTurns(),
+    prepareToLeave: () => balancing?.drains.stopEnforcingBudget(),
     stop: how => balancing?.balancer.stop({ keepHaproxy: how === 'handover' }),
   })
   return {

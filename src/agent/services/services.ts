@@ -98,7 +98,7 @@ async function stopOrKill(
   supervisor: Supervisor,
   chosen: { readonly owner?: 'configuration'; readonly keepAdopted?: boolean },
   forceStop: AbortSignal,
-  draining: { readonly drainer?: Drainer; readonly turnMs?: number } = {},
+  draining: { readonly drainer?: Drainer; readonly budgetWaitMs?: number } = {},
 ): Promise<void> {
   const kill = () => void supervisor.stopServices({ ...chosen, timeoutMs: 0 })
   forceStop.addEventListener('abort', kill, { once: true })
@@ -120,14 +120,14 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
 
 type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
 
-/** The maximum time that a service waits for its turn to stop. It is less than systemd's limit. */
-const TURN_MS = 60_000
+/** The maximum time that a service waits for its pool's disruption budget. It is less than systemd's limit. */
+const BUDGET_WAIT_MS = 60_000
 /** A deploy repeats its request if the answer was lost. That must not restart the service again. */
 const REPEAT_MS = 60_000
 
 /** Returns how long a stopping agent waits for other servers. Half of the time for drains is kept for open requests. */
-export function turnMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
-  return Math.min(TURN_MS, drainMsMax / 2)
+export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
+  return Math.min(BUDGET_WAIT_MS, drainMsMax / 2)
 }
 
 /** Manages this host's configured services. Balancers drain a service before it is stopped. */
@@ -137,7 +137,7 @@ export class HostServices {
   /** They run beside the drain of the ring. */
   readonly #otherDrains: Drainer['drain'][] = []
   readonly #drainer: Drainer = {
-    waitForTurn: (service, signal) => this.#leavingServices.waitForTurn(service, signal),
+    waitForBudget: (service, signal) => this.#leavingServices.waitForBudget(service, signal),
     drain: async (service, signal) => {
       const inRing = this.#leavingServices.drain(service, signal)
       await Promise.all([inRing, ...this.#otherDrains.map(drain => drain(service, signal))])
@@ -295,7 +295,7 @@ export class HostServices {
 
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. A second call while
-   * the service waits for its turn replaces it at once. With `scale`, it also admits an outdated host again.
+   * the service waits for the disruption budget replaces it at once. With `scale`, it also admits an outdated host again.
    * @throws NotFoundError, RefusedError
    */
   restart(service: string, request: RestartRequest = {}): void {
@@ -475,8 +475,11 @@ export class HostServices {
   }): Promise<void> {
     this.#trial?.end()
     this.#drainsEndAtMs = sinceMs + drainMsMax
-    const turnMs = Math.max(0, Math.ceil(sinceMs + turnMsOf(drainMsMax) - this.#deps.clock.nowMs()))
-    const draining = drain ? { drainer: this.#drainer, turnMs } : {}
+    const budgetWaitMs = Math.max(
+      0,
+      Math.ceil(sinceMs + budgetWaitMsOf(drainMsMax) - this.#deps.clock.nowMs()),
+    )
+    const draining = drain ? { drainer: this.#drainer, budgetWaitMs } : {}
     await stopOrKill(this.#deps.supervisor, { owner: 'configuration' }, forceStop, draining)
   }
 }

@@ -117,9 +117,9 @@ export class BalancerDrains {
     this.#addresses = addresses
   }
 
-  /** Services no longer wait for their turn because of this balancer, because it stops. */
-  stopTurns(): void {
-    this.#poolAnswers.stopTurns()
+  /** Makes this balancer let every service stop at once, because the balancer itself stops. */
+  stopEnforcingBudget(): void {
+    this.#poolAnswers.stopEnforcingBudget()
   }
 
   /** Returns the drains in force, also those of servers that are gone. */

@@ -11,8 +11,8 @@ const SERVICE = {
   endpoint: { pool: 'web', port: 3000 },
 } as unknown as ServiceStatus
 
-/** Asks for a turn. @param answers the balancers that answer, and the member for which each waits */
-async function waitForTurn(...answers: Readonly<Record<string, string | undefined>>[]) {
+/** Asks for permission to stop. @param answers the balancers that answer, and the member for which each waits */
+async function waitForBudget(...answers: Readonly<Record<string, string | undefined>>[]) {
   const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
   const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
   let asked = 0
@@ -33,19 +33,19 @@ async function waitForTurn(...answers: Readonly<Record<string, string | undefine
   const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
   const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
   const leaving = new LeavingServices({ ...deps, peers: { askBalancers }, tags: {} } as never)
-  await leaving.waitForTurn(SERVICE, new AbortController().signal)
+  await leaving.waitForBudget(SERVICE, new AbortController().signal)
   return { asked, waited }
 }
 
 test('the first balancer decides who may stop, even if another one answers sooner', async () => {
   const granted = { 'lb-1': undefined, 'lb-2': undefined }
-  const result = await waitForTurn({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
+  const result = await waitForBudget({ 'lb-2': undefined }, { ...granted, 'lb-1': 'web-2' }, granted)
   expect(result).toEqual({ asked: 3, waited: [expect.stringContaining('until web-2 takes traffic')] })
 })
 
 test('if the first balancer stays silent, the next one decides', async () => {
   const onlySecond = { 'lb-2': undefined }
-  const result = await waitForTurn(onlySecond, onlySecond, onlySecond, onlySecond)
+  const result = await waitForBudget(onlySecond, onlySecond, onlySecond, onlySecond)
   expect(result).toEqual({ asked: 4, waited: [] })
 })
 

@@ -45,12 +45,12 @@ const LOG_AFTER_MS = 1_000
 const TRAEFIK_LOG_AFTER_MS = 3_000
 const LOG_INTERVAL_MS = 10_000
 /** The pause between two questions whether a service may stop. */
-const TURN_POLL_MS = 500
+const BUDGET_POLL_MS = 500
 /** Maximum wait until all balancers use the new instance of a replica, and the first pause between two questions. */
 const SUCCESSOR_MS = 10_000
 const SUCCESSOR_POLL_MS = 50
 /** After this many lost answers, the next balancer decides. */
-const TURN_TRIES_MAX = 3
+const BUDGET_TRIES_MAX = 3
 
 interface LeavingDeps {
   readonly clock: Clock
@@ -93,9 +93,9 @@ export class LeavingServices implements Drainer {
   /**
    * Waits while another server of the pool is expected back, and without this one the pool would
    * have too few. The balancer whose name comes first decides, so that two servers cannot both get
-   * their turn from different balancers. Never rejects.
+   * permission from different balancers. Never rejects.
    */
-  async waitForTurn(
+  async waitForBudget(
     { name, instance, endpoint, spec }: ServiceStatus,
     signal: AbortSignal,
   ): Promise<void> {
@@ -103,7 +103,7 @@ export class LeavingServices implements Drainer {
     if (endpoint === undefined || instance === undefined) return
     if (spec.scale !== undefined) await this.#untilSuccessorServes({ name, instance }, signal)
     const { pool, port } = endpoint
-    const request = { phase: 'turn', pool, port, ip: instance.ip ?? serf.local().ip } as const
+    const request = { phase: 'budget', pool, port, ip: instance.ip ?? serf.local().ip } as const
     let unanswered = 0
     let reported: string | undefined
     while (!signal.aborted) {
@@ -112,7 +112,7 @@ export class LeavingServices implements Drainer {
         .catch(() => new Map<string, PoolAnswer>())
       const deciding = balancersIn(serf)
         .sort()
-        .filter(name => answers.has(name) || unanswered < TURN_TRIES_MAX)
+        .filter(name => answers.has(name) || unanswered < BUDGET_TRIES_MAX)
         .find(name => answers.get(name)?.hasPool !== false)
       if (deciding === undefined) break
       const answer = answers.get(deciding)
@@ -121,13 +121,13 @@ export class LeavingServices implements Drainer {
       const awaited = answer?.awaits === serf.local().name ? 'its new instance' : answer?.awaits
       if (awaited !== undefined && awaited !== reported) {
         reported = awaited
-        const alert = { code: 'turn-waits', service: name, member: awaited } as const
+        const alert = { code: 'budget-waits', service: name, member: awaited } as const
         this.alerts.set(name, alert)
         const what = toSentence(alert)
         log.info({ service: name }, what)
         journal.append({ kind: 'guard', guard: 'min_servers', what, pool })
       }
-      await sleep(clock, TURN_POLL_MS, signal).catch(() => undefined)
+      await sleep(clock, BUDGET_POLL_MS, signal).catch(() => undefined)
     }
     this.alerts.delete(name)
   }
@@ -208,7 +208,7 @@ export class LeavingServices implements Drainer {
     const { serf, peers, clock, supervisor } = this.#deps
     const untilMs = clock.nowMs() + SUCCESSOR_MS
     for (let pauses = 0; !signal.aborted && clock.nowMs() < untilMs; pauses++) {
-      const pauseMs = backoffMs({ minMs: SUCCESSOR_POLL_MS, maxMs: TURN_POLL_MS }, pauses)
+      const pauseMs = backoffMs({ minMs: SUCCESSOR_POLL_MS, maxMs: BUDGET_POLL_MS }, pauses)
       const next = supervisor
         .services()
         .find(

@@ -199,7 +199,7 @@ export class OperatorDrains {
   }
 
   /**
-   * Lets a balancer store the drain. All operators choose the balancer with the lowest name, so their drains get turns.
+   * Lets a balancer store the drain. All operators choose the balancer with the lowest name, so it checks their drains one after the other.
    * @throws RefusedError, or the errors of `Peers.ask`
    */
   async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {

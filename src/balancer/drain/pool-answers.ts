@@ -11,7 +11,7 @@ import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
-import { type PoolNeighbour, Turns } from './turns.ts'
+import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
 
 /** The things that drains need of this node's balancer. */
 export interface BalancerForDrains {
@@ -45,7 +45,7 @@ export class PoolAnswers {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: PoolServer) => boolean
   readonly #deps: { readonly clock: Clock; readonly serf: Engine }
-  readonly #turns = new Turns()
+  readonly #budget = new DisruptionBudget()
   #isStopping = false
 
   /** @param isAvailable false for a server that gets no new clients, or will not soon */
@@ -59,7 +59,7 @@ export class PoolAnswers {
     this.#deps = deps
   }
 
-  stopTurns(): void {
+  stopEnforcingBudget(): void {
     this.#isStopping = true
   }
 
@@ -82,7 +82,7 @@ export class PoolAnswers {
       isInTraffic: server?.state === 'ready',
       isDrained,
       isEjected: server !== undefined && isFoundBroken(server),
-      awaits: phase === 'turn' && server !== undefined ? this.#askForTurn(server, others) : undefined,
+      awaits: phase === 'budget' && server !== undefined ? this.#askBudget(server, others) : undefined,
       ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
     }
   }
@@ -94,7 +94,7 @@ export class PoolAnswers {
     return { gracePeriodMs, open, long: agesMs.filter(ageMs => ageMs >= gracePeriodMs).length }
   }
 
-  #askForTurn(server: PoolServer, others: readonly PoolServer[]): string | undefined {
+  #askBudget(server: PoolServer, others: readonly PoolServer[]): string | undefined {
     const { pool } = server
     const present = others.filter(other => other.liveness === 'alive' || this.#isAvailable(other))
     // These members run a service of the pool that is not ready.
@@ -106,7 +106,7 @@ export class PoolAnswers {
       ...unready.map(({ name }) => ({ member: name, isInTraffic: false })),
     ]
     const min = this.#balancer.minServers(pool)
-    return this.#turns.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
+    return this.#budget.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
   }
 
   async #countTraffic(pool: string, address: Address): Promise<TrafficReport> {

@@ -22,11 +22,11 @@ export interface ServiceDrainRequest extends Address {
 }
 
 /**
- * Asks about a service in its pool. `in`: does it get traffic? `turn`: may it stop now? `last`: is it
+ * Asks about a service in its pool. `in`: does it get traffic? `budget`: may it stop now? `last`: is it
  * the pool's last server? `close` ends its open requests, if it is out of traffic.
  */
 export interface PoolRequest extends Address {
-  readonly phase: 'in' | 'turn' | 'last' | 'close'
+  readonly phase: 'in' | 'budget' | 'last' | 'close'
   readonly pool: string
 }
 
@@ -117,7 +117,7 @@ export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
 /** Asks about a service's place in its pool. */
 export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
   name: 'pool',
-  request: z.object({ ...address, phase: z.enum(['in', 'turn', 'last', 'close']), pool }),
+  request: z.object({ ...address, phase: z.enum(['in', 'budget', 'last', 'close']), pool }),
   answer: z.object({
     hasPool: z.boolean(),
     isInTraffic: z.boolean(),

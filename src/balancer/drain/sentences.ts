@@ -26,7 +26,7 @@ export type DrainAlert =
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
   /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
-  | { readonly code: 'turn-waits'; readonly service: string; readonly member: string }
+  | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
 export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
   'stop-waits': {
@@ -36,11 +36,11 @@ export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
     sentence: ({ service, silent }) =>
       say`${service} is being stopped and waits for an answer from ${silent}`,
   },
-  'turn-waits': {
+  'budget-waits': {
     ...OF_SERVICE,
     level: 'warning',
     sentence: ({ service, member }) =>
-      say`${service} keeps running until ${member} takes traffic, because its pool has no other server`,
+      say`${service} keeps running until ${member} takes traffic, because its pool would fall below min_servers`,
   },
 }
 

@@ -16,7 +16,7 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
   const { state, sentence, why, output, service } = outcome
   if (state === 'done') return `${name}: ${printable(sentence)}`
   if (state === 'stuck') {
-    const hint = why.code === 'turn-waits' ? '. To replace it anyway, run the command again' : ''
+    const hint = why.code === 'budget-waits' ? '. To replace it anyway, run the command again' : ''
     return `${name} has waited for a minute: ${printable(sentence)}${hint}`
   }
   const lines = output.map(line => `  ${printableLine(line)}`)

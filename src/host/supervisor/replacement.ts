@@ -15,7 +15,7 @@ export type ReplaceCause =
 /** Replacements for memory that follow each other within this time need an operator. */
 const QUICK_MS = 600_000
 
-/** True if the instance is of no use to its pool. Then it waits for no turn. */
+/** True if the instance is of no use to its pool. Then it does not wait for the disruption budget. */
 export function isBroken(
   cause: ReplaceCause | undefined,
 ): cause is Extract<ReplaceCause, { readonly drainMs: number }> {

@@ -59,6 +59,6 @@ export interface ServiceStatus {
 /** Takes services out of traffic. Both functions never reject, and end early if `signal` aborts. */
 export interface Drainer {
   /** Waits until the service's pool has enough servers without it. */
-  waitForTurn(service: ServiceStatus, signal: AbortSignal): Promise<void>
+  waitForBudget(service: ServiceStatus, signal: AbortSignal): Promise<void>
   drain(service: ServiceStatus, signal: AbortSignal): Promise<void>
 }

@@ -50,7 +50,7 @@ const RELEASE_POLL_MS = 250
  * In these states, nothing goes on by itself: another server has to come back, balancers do not
  * confirm the new instance, replicas are missing in the ring, or the agent does not answer.
  */
-const WAITING = ['turn-waits', 'rollout-entering', 'rollout-placing', 'silent']
+const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent']
 
 /**
  * Waits until a service's new instance takes traffic, or has failed. The replacement goes on without

@@ -31,7 +31,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   }
   if (successor === undefined) {
     const { alert, instances } = deps
-    if (alert?.code === 'turn-waits') return report(alert)
+    if (alert?.code === 'budget-waits') return report(alert)
     const isStopping = instances.some(({ state }) => state === 'stopping')
     const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
     if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })
@@ -75,7 +75,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
   if (inTrafficReport.state !== 'done' || spec.scale === undefined || !isOldInUse)
     return inTrafficReport
-  return report(deps.alert?.code === 'turn-waits' ? deps.alert : { code: 'rollout-waits' })
+  return report(deps.alert?.code === 'budget-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
 async function inTraffic(

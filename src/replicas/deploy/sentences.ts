@@ -6,7 +6,7 @@ import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sent
 
 /** How far the replacement of a service is. */
 export type Rollout =
-  | Extract<DrainAlert, { readonly code: 'turn-waits' }>
+  | Extract<DrainAlert, { readonly code: 'budget-waits' }>
   /** The outdated instance still runs, and waits for another service of this host. */
   | { readonly code: 'rollout-waits' | 'rollout-stopping' }
   /** The outdated instance has open requests. `long-requests`: it takes new ones, because it is the last server. */

@@ -76,8 +76,8 @@ export class Service implements ManagedService {
   #instance: Instance | undefined
   #isAdopted = false
   #drainer: Drainer | undefined
-  /** Defined while the service waits for its turn to stop. An abort ends the wait. */
-  #turn: AbortController | undefined
+  /** Defined while the service waits for its pool's disruption budget. An abort ends the wait. */
+  #budgetWait: AbortController | undefined
   readonly #stopTimes = new StopTimes()
   #probeAbort = new AbortController()
   readonly #explainer = new ProbeExplainer(listeningPorts)
@@ -166,13 +166,13 @@ export class Service implements ManagedService {
     return Math.max(0, this.#deps.clock.wallMs() - this.#since)
   }
 
-  get isWaitingForTurn(): boolean {
-    return this.#turn !== undefined
+  get isWaitingForBudget(): boolean {
+    return this.#budgetWait !== undefined
   }
 
-  /** Makes the supervisor replace the instance. A second call ends the wait for its turn. */
+  /** Makes the supervisor replace the instance. A second call ends the wait for the disruption budget. */
   restart(): void {
-    this.#turn?.abort()
+    this.#budgetWait?.abort()
     this.hurry()
     this.mustRestart = true
     this.#saveRecord()
@@ -186,7 +186,7 @@ export class Service implements ManagedService {
 
   /** Makes the supervisor replace the instance, because it is not well. */
   replace(cause: ReplaceCause): void {
-    if (isBroken(cause)) this.#turn?.abort()
+    if (isBroken(cause)) this.#budgetWait?.abort()
     this.hurry()
     this.replaceCause = cause
     this.#saveRecord()
@@ -213,12 +213,12 @@ export class Service implements ManagedService {
     return verdict === 'near-limit'
   }
 
-  /** The ring has enough other replicas, so this one waits for no turn. */
+  /** The ring has enough other replicas, so this one does not wait for the disruption budget. */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
     this.#stopTimes.markSurplus(urgency, mayWait)
     this.isSurplus = true
-    this.#turn?.abort()
+    this.#budgetWait?.abort()
   }
 
   /** Lets the next stop wait for open requests, until `hurry`. */
@@ -234,15 +234,15 @@ export class Service implements ManagedService {
   }
 
   /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
-  async waitForTurn(drainer: Drainer, limit?: AbortSignal): Promise<void> {
-    this.#turn?.abort()
+  async waitForBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
+    this.#budgetWait?.abort()
     if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
       return
-    const turn = new AbortController()
-    this.#turn = turn
-    const signals = limit === undefined ? [turn.signal] : [turn.signal, limit]
-    await drainer.waitForTurn(this.status, AbortSignal.any(signals))
-    if (this.#turn === turn) this.#turn = undefined
+    const budgetWait = new AbortController()
+    this.#budgetWait = budgetWait
+    const signals = limit === undefined ? [budgetWait.signal] : [budgetWait.signal, limit]
+    await drainer.waitForBudget(this.status, AbortSignal.any(signals))
+    if (this.#budgetWait === budgetWait) this.#budgetWait = undefined
   }
 
   start(): void {
@@ -261,7 +261,7 @@ export class Service implements ManagedService {
    */
   stop(drainer?: Drainer, timeoutMs?: number): void {
     if (this.#isDone) return
-    this.#turn?.abort()
+    this.#budgetWait?.abort()
     this.#startAbort.abort()
     if (timeoutMs === 0) this.#finishAbort.abort()
     this.#drainer = drainer
@@ -282,7 +282,7 @@ export class Service implements ManagedService {
     await Promise.allSettled([this.adopting, this.spawning, this.#finishing])
     this.#isReleased = true
     this.#timer?.cancel()
-    this.#turn?.abort()
+    this.#budgetWait?.abort()
     this.#probeAbort.abort()
     this.#drainAbort.abort()
     if (options.remove && !this.#isDone) this.#deps.endFile.save(this.spec, undefined)

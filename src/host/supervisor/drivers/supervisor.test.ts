@@ -186,9 +186,9 @@ const listener = (name: string, port: number): ServiceSpec => ({
 })
 const COUNT = 'i=0; while [ $i -lt 2000 ]; do i=$((i+1)); echo line $i; sleep 0.005; done'
 
-/** Drains services with `drain`. Each one gets its turn at once. */
+/** Drains services with `drain`. The disruption budget lets each one stop at once. */
 const drainerFrom = (drain: Drainer['drain']): Drainer => ({
-  waitForTurn: async () => undefined,
+  waitForBudget: async () => undefined,
   drain,
 })
 
@@ -1028,7 +1028,7 @@ const readyInstance = async (supervisor: Supervisor, name: string, other?: strin
   ).instance?.id as string
 
 test.each(['auto', 'fixed'])(
-  'a hung instance with a port that is %s is replaced without a turn, and killed after its short drain',
+  'a hung instance with a port that is %s is replaced without waiting for the disruption budget, and killed after its short drain',
   async port => {
     const script =
       'process.on("SIGTERM", () => 0); net.createServer().listen(process.env.PORT, "127.0.0.1"); setTimeout(process.exit, 60000)'
@@ -1040,7 +1040,7 @@ test.each(['auto', 'fixed'])(
     await supervisor.setServices('configuration', [web, makeServiceSpec('bad', ['false'], { port: 9 })])
     let atDrain: readonly ServiceStatus[] = []
     supervisor.setDrainer({
-      waitForTurn: () => new Promise(() => undefined),
+      waitForBudget: () => new Promise(() => undefined),
       drain: async () => void (atDrain = supervisor.replicasOf('web')),
     })
     const cause = { code: 'hung', drainMs: 0 } as const
@@ -1067,12 +1067,12 @@ test('a service does not start while another program has its port, whose answers
   await reached(supervisor, ({ pid }) => pid !== undefined)
 })
 
-test('a service waits for its turn to stop, also after the image of its next instance was pulled', async () => {
+test('a service waits for the disruption budget, also after the image of its next instance was pulled', async () => {
   const engine = createHttpServer((_, answer) => void answer.end('{}')).listen(config().dockerSocket)
   const supervisor = await supervise(sleeper)
-  const isTurnCutShort = new Promise<boolean>(resolve =>
+  const isWaitCutShort = new Promise<boolean>(resolve =>
     supervisor.setDrainer({
-      waitForTurn: async (_, signal) => {
+      waitForBudget: async (_, signal) => {
         await pause(100)
         resolve(signal.aborted)
       },
@@ -1080,7 +1080,7 @@ test('a service waits for its turn to stop, also after the image of its next ins
     }),
   )
   await supervisor.setServices('configuration', [{ ...sleeper, image: 'next', ownsData: true }])
-  expect(await isTurnCutShort).toBe(false)
+  expect(await isWaitCutShort).toBe(false)
   engine.close()
 })
 

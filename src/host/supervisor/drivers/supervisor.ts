@@ -51,7 +51,7 @@ const NO_IMAGE = 'the old instance keeps running, because there is no image for 
 /** Maximum wait for the containers that an earlier agent has started. */
 const ENGINE_MS_MAX = 5_000
 /** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
-const LEAK_TURN_MS = 60_000
+const LEAK_BUDGET_WAIT_MS = 60_000
 /** The time in which a process that does not hang answers its `ready` page. */
 const ANSWER_MS = 3_000
 /** Maximum wait for the previous agent, which may still be stopping. */
@@ -82,8 +82,8 @@ interface StopOptions {
   readonly timeoutMs?: number
   /** Default: no drain. */
   readonly drainer?: Drainer | undefined
-  /** Maximum time that services in traffic wait for their turn to stop. Default 0. */
-  readonly turnMs?: number
+  /** Maximum time that services in traffic wait for their pool's disruption budget. Default 0. */
+  readonly budgetWaitMs?: number
   /** Keeps the services running that an earlier agent started. */
   readonly keepAdopted?: boolean
 }
@@ -282,7 +282,7 @@ export class Supervisor implements AsyncDisposable {
 
   /**
    * Replaces the running instance of a service, as after a change of its configuration. If it
-   * already waits for its turn to stop, it no longer waits.
+   * already waits for the disruption budget, it no longer waits.
    */
   restart(name: string): void {
     for (const service of this.#named(name)) service.restart()
@@ -367,7 +367,7 @@ export class Supervisor implements AsyncDisposable {
    * timeout.
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
-    const { owner, drainer, turnMs = 0, keepAdopted = false, timeoutMs } = options
+    const { owner, drainer, budgetWaitMs = 0, keepAdopted = false, timeoutMs } = options
     const owners = owner === undefined ? this.#wanted.owners() : [owner]
     for (const stopped of owners) this.#stoppedOwners.add(stopped)
     const owned = [...this.#services.values()].filter(service => owners.includes(service.owner))
@@ -379,7 +379,8 @@ export class Supervisor implements AsyncDisposable {
     for (const run of releases) run.stop(undefined, timeoutMs)
     await Promise.all(
       stopping.map(async service => {
-        if (drainer !== undefined) await service.waitForTurn(drainer, AbortSignal.timeout(turnMs))
+        if (drainer !== undefined)
+          await service.waitForBudget(drainer, AbortSignal.timeout(budgetWaitMs))
         service.stop(drainer, timeoutMs)
       }),
     )
@@ -579,19 +580,19 @@ export class Supervisor implements AsyncDisposable {
     else if (step.kind === 'wait-for-port')
       service.reportWait({ code: 'port-taken', port: step.port, holder: step.holder })
     else if (step.kind === 'start-beside') void this.#addWanted(service)
-    else if (step.kind === 'stop') void this.#stopInTurn(service)
+    else if (step.kind === 'stop') void this.#stopWithinBudget(service)
   }
 
-  async #stopInTurn(service: Service): Promise<void> {
-    if (service.isWaitingForTurn || service.isBusy || this.#withoutImage.has(service)) return
-    service.isBusy = true // a second call would end the wait for the turn
+  async #stopWithinBudget(service: Service): Promise<void> {
+    if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
+    service.isBusy = true // a second call would end the wait for the disruption budget
     const hasImage = await this.#hasImageForSuccessor(service)
     service.isBusy = false
     this.#schedule()
     if (!hasImage) return
     const drainer = service.wasReady ? this.#drainer : undefined
-    const limit = service.replaceCause && AbortSignal.timeout(LEAK_TURN_MS)
-    if (drainer !== undefined) await service.waitForTurn(drainer, limit)
+    const limit = service.replaceCause && AbortSignal.timeout(LEAK_BUDGET_WAIT_MS)
+    if (drainer !== undefined) await service.waitForBudget(drainer, limit)
     // While the service waited, the configuration or the agent's own state may have changed.
     const { difference, pid, name } = service.status
     if (difference === undefined || service.state === 'stopping' || this.#isEnding(service.owner))

@@ -4,17 +4,17 @@ export interface PoolNeighbour {
   readonly isInTraffic: boolean
 }
 
-/** A server that got its turn counts as out of traffic from then on, before its drain is visible. */
+/** A server that may stop counts as out of traffic at once, before its drain is visible. */
 const GRANT_MS = 5_000
 /** For this long, a server that has stopped is expected back, even if its member has left. */
 const ABSENCE_MS = 60_000
 
 /**
- * Decides on a balancer which servers may stop now, so that each pool keeps its minimum: of two last
+ * A balancer's disruption budget: it decides which servers may stop now, so that each pool keeps `min_servers`: of two last
  * servers that want to stop, the second one waits until the first is back.
  */
-export class Turns {
-  /** When a member's server got its turn, by pool and member. Times of the clock in ms. */
+export class DisruptionBudget {
+  /** The time at which each server was allowed to stop, by pool and member. Times of the clock in ms. */
   readonly #grantedMs = new Map<string, ReadonlyMap<string, number>>()
 
   /**

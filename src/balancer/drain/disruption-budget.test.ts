@@ -1,0 +1,42 @@
+import { expect, test } from 'vitest'
+import { DisruptionBudget } from './disruption-budget.ts'
+
+const serving = (member: string) => ({ member, isInTraffic: true })
+const absent = (member: string) => ({ member, isInTraffic: false })
+
+test('of two last servers that want to stop at once, the second one waits until the first is back', () => {
+  const budget = new DisruptionBudget()
+  expect(budget.ask('web', 'web-1', [serving('web-2')], 1, 0)).toBeUndefined()
+  expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 10)).toBe('web-1') // its drain is not visible yet
+  expect(budget.ask('web', 'web-2', [absent('web-1')], 1, 14_000)).toBe('web-1')
+  expect(budget.ask('web', 'web-2', [serving('web-1')], 1, 15_000)).toBeUndefined()
+})
+
+test('a server whose member has left is expected back for a minute', () => {
+  const budget = new DisruptionBudget()
+  budget.ask('web', 'web-1', [serving('web-2')], 1, 0)
+  expect(budget.ask('web', 'web-2', [], 1, 59_000)).toBe('web-1')
+  expect(budget.ask('web', 'web-2', [], 1, 61_000)).toBeUndefined()
+})
+
+test('the only server of a pool may stop, because no other server is expected', () => {
+  const budget = new DisruptionBudget()
+  expect(budget.ask('web', 'web-1', [], 1, 0)).toBeUndefined()
+  expect(budget.ask('web', 'web-1', [], 1, 1)).toBeUndefined() // the answer was lost
+})
+
+test('servers of a large pool may stop together as long as the minimum remains', () => {
+  const budget = new DisruptionBudget()
+  const members = ['web-1', 'web-2', 'web-3', 'web-4']
+  const ask = (member: string) => {
+    const others = members.filter(other => other !== member)
+    return budget.ask('web', member, others.map(serving), 2, 0)
+  }
+  expect(members.map(ask)).toEqual([undefined, undefined, 'web-1', 'web-1'])
+})
+
+test('the old instance of a service waits for the new one on the same host', () => {
+  const budget = new DisruptionBudget()
+  expect(budget.ask('web', 'web-1', [absent('web-1')], 1, 0)).toBe('web-1')
+  expect(budget.ask('web', 'web-1', [serving('web-1')], 1, 1)).toBeUndefined()
+})
