@@ -11,7 +11,7 @@ import { systemClock } from '../../src/base/tools/index.ts'
 import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
 import { PLAIN_WEBAPP, programPath } from './programs.ts'
-import { type MusterConfig, PATIENT_CHECK, readyIn } from './tier.ts'
+import { type MusterConfig, LONG_TIMEOUT_CHECK, readyIn } from './tier.ts'
 import { TestProcess } from './test-process.ts'
 import { eventually, until } from './wait.ts'
 
@@ -97,7 +97,7 @@ export class AddressTier extends MachineTier {
       balancer: {
         address: this.addresses,
         frontends: { http: { bind: `:${this.ports.site}`, pool: 'web' } },
-        pools: { web: { check: PATIENT_CHECK } },
+        pools: { web: { check: LONG_TIMEOUT_CHECK } },
         ...more.balancer,
       },
     })

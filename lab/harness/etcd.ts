@@ -47,12 +47,12 @@ export class Etcd {
   ctl(...args: string[]): Promise<string> {
     const { tls } = this.#options
     const files = tls ? ['--cacert', tls.ca_file, '--cert', tls.cert_file, '--key', tls.key_file] : []
-    const patient = ['--dial-timeout=60s', '--command-timeout=60s']
+    const timeouts = ['--dial-timeout=60s', '--command-timeout=60s']
     return this.#tier.exec(
       programPath('etcdctl'),
       '--endpoints',
       this.url,
-      ...patient,
+      ...timeouts,
       ...files,
       ...args,
     )

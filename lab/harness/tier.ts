@@ -38,7 +38,7 @@ const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
  * A health check that a server passes even on a busy machine. For tests in which no server
  * hangs.
  */
-export const PATIENT_CHECK = { http: '/', timeout: '10s' }
+export const LONG_TIMEOUT_CHECK = { http: '/', timeout: '10s' }
 
 /** The ring key of the agents of `Tier.open`. */
 export const RING_KEY = Buffer.alloc(32, 46).toString('base64')
@@ -182,7 +182,7 @@ export class Tier implements AsyncDisposable {
 
   /**
    * Starts an agent that has only flags and no file, and does not wait for it.
-   * @param given for Serf, `joiningPatiently` replaces `-join=…`
+   * @param given for Serf, `withRetryJoin` replaces `-join=…`
    */
   launch(
     kind: AgentKind,
@@ -194,7 +194,7 @@ export class Tier implements AsyncDisposable {
     const [address, rpc] = [this.gossip(host), `${this.ip(host)}:${this.ports.rpc}`]
     const program = kind === 'serf' ? [programPath('serf')] : [this.node, this.program]
     const own = ['agent', `-node=${name}`, `-bind=${address}`, `-rpc-addr=${rpc}`]
-    const flags = [...this.flags, ...(kind === 'serf' ? joiningPatiently(given) : given)]
+    const flags = [...this.flags, ...(kind === 'serf' ? withRetryJoin(given) : given)]
     const hasKey = flags.some(flag => /^--?(encrypt|keyring-file)\b/.test(flag))
     if (this.defaultKey !== undefined && !hasKey) own.push(`-encrypt=${this.defaultKey}`)
     const files = join(this.directory, `${name}.${host}`)
@@ -356,7 +356,7 @@ export class Tier implements AsyncDisposable {
  * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first answer is
  * late. In the quick profile the limit is one second, and a busy machine needs longer.
  */
-function joiningPatiently(flags: readonly string[]): string[] {
+function withRetryJoin(flags: readonly string[]): string[] {
   return flags.flatMap(flag =>
     flag.startsWith('-join=') ? [flag.replace('-join=', '-retry-join='), '-retry-interval=1s'] : [flag],
   )

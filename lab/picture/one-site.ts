@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Scope } from '../../src/base/tools/index.ts'
-import { PATIENT_CHECK, Tier, untilReady } from '../harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../harness/tier.ts'
 import { APP, type Scene, visit } from './scene.ts'
 
 const SERVERS = ['web-1', 'web-2', 'web-3']
@@ -12,7 +12,7 @@ const RING = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
 export async function oneSite(scope: Scope): Promise<Scene> {
   const tier = scope.use(await Tier.open())
   const dashboard = { listen: `${tier.ip(1)}:7375`, name: 'Shop', colour: '#6d4bb0' }
-  const balancer = tier.balancer(RING, { dashboard }, PATIENT_CHECK)
+  const balancer = tier.balancer(RING, { dashboard }, LONG_TIMEOUT_CHECK)
   const faultOf = (name: string) => join(tier.directory, `${name}.fault`)
   const servers = SERVERS.map((name, index) => {
     const web = {

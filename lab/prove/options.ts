@@ -235,12 +235,12 @@ function scaleOf(typed: TypedOptions, command: readonly string[] | undefined): P
   if (quick === true && (acts !== undefined || hosts < 3))
     throw new UsageError(`--quick needs at least 3 hosts, and takes no --acts${SEE}`)
   // Requests on a frozen host wait for the thaw, and a drain waits for WebSockets.
-  const patient = { ...typed, timeout: typed.timeout ?? '30s', wsLife: typed.wsLife ?? '2s' }
+  const withDefaults = { ...typed, timeout: typed.timeout ?? '30s', wsLife: typed.wsLife ?? '2s' }
   // A WebSocket to a host without power ends only with the timeout.
   const kinds = KINDS.filter(kind => quick !== true || kind !== 'websocket')
   return {
     kind: 'scale',
-    ...shared(patient, 20, kindsOf(typed.kinds ?? kinds.join(','))),
+    ...shared(withDefaults, 20, kindsOf(typed.kinds ?? kinds.join(','))),
     hosts,
     replicas: toInteger('replicas', typed.replicas, hosts, REPLICAS_MAX) ?? hosts + 1,
     containers: typed.containers === true,

@@ -155,12 +155,12 @@ export class Agent {
     const { services, supervisor, components, clock, log } = this.#parts
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
-    await this.#withPatience(leave ? budgetWaitMsOf(drainMsMax) : 0, patience =>
-      components.prepareToLeave(patience),
+    await this.#withGracePeriod(leave ? budgetWaitMsOf(drainMsMax) : 0, graceOver =>
+      components.prepareToLeave(graceOver),
     )
     await services.stopAll({ drain: leave, forceStop: signal, drainMsMax, sinceMs })
     const restMs = sinceMs + (drainMsMax ?? Number.POSITIVE_INFINITY) - clock.nowMs()
-    await this.#withPatience(restMs, patience => components.finishWork(patience))
+    await this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
     if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
@@ -171,13 +171,14 @@ export class Agent {
     await (signal.aborted ? kill() : supervisor.stop())
   }
 
-  /** Aborts `patience` after the time, or at a second call of `stop`. */
-  async #withPatience(maxMs: number, wait: (patience: AbortSignal) => Promise<void>): Promise<void> {
-    const impatience = new AbortController()
-    const timer = this.#parts.clock.after(maxMs, () => impatience.abort())
-    await wait(AbortSignal.any([this.#forceStop.signal, impatience.signal])).finally(() =>
-      timer.cancel(),
-    )
+  /** Aborts `graceOver` after the time, or at a second call of `stop`. */
+  async #withGracePeriod(
+    maxMs: number,
+    wait: (graceOver: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    const timeout = new AbortController()
+    const timer = this.#parts.clock.after(maxMs, () => timeout.abort())
+    await wait(AbortSignal.any([this.#forceStop.signal, timeout.signal])).finally(() => timer.cancel())
   }
 
   /** Tells the balancers directly that this node leaves, because gossip takes longer. */

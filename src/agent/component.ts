@@ -14,11 +14,11 @@ export interface Component {
   alerts?(): readonly RaisedAlert[]
   /**
    * Runs before the services are drained and this node leaves the ring. Can be called twice.
-   * @param patience aborted when the part must not wait any longer, perhaps from the beginning
+   * @param graceOver aborted when the part must not wait any longer, perhaps from the beginning
    */
-  prepareToLeave?(patience: AbortSignal): void | Promise<void>
+  prepareToLeave?(graceOver: AbortSignal): void | Promise<void>
   /** Waits for open work after the services have ended, while this node is still in the ring. Can be called twice. */
-  finishWork?(patience: AbortSignal): Promise<void>
+  finishWork?(graceOver: AbortSignal): Promise<void>
   /**
    * Stops the part's processes, or lets go of them. For `stop`, the services have ended and this node
    * has left the ring by then.
@@ -53,12 +53,12 @@ export class Components {
     return this.#all.flatMap(component => component.alerts?.() ?? [])
   }
 
-  prepareToLeave(patience: AbortSignal): Promise<void> {
-    return this.#newestFirst(component => component.prepareToLeave?.(patience))
+  prepareToLeave(graceOver: AbortSignal): Promise<void> {
+    return this.#newestFirst(component => component.prepareToLeave?.(graceOver))
   }
 
-  finishWork(patience: AbortSignal): Promise<void> {
-    return this.#newestFirst(component => component.finishWork?.(patience))
+  finishWork(graceOver: AbortSignal): Promise<void> {
+    return this.#newestFirst(component => component.finishWork?.(graceOver))
   }
 
   stop(how: Ending): Promise<void> {

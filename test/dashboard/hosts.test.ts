@@ -3,7 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
@@ -11,7 +11,7 @@ const cluster = { encrypt: randomBytes(32).toString('base64') }
 const pidOf = async (agent: TierAgent) => (await agent.status()).services[0]?.pid
 
 async function standUp(tier: Tier) {
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const [first, second] = [tier.backend('web-2', 2, { cluster }), tier.backend('web-3', 3, { cluster })]
   await untilReady(lb, ['web-2', 'web-3'])
   return { lb, first, second }
@@ -63,7 +63,7 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
 test('muster restart --on says that it needs a ring key', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
   await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('only with a ring key')
@@ -95,7 +95,7 @@ test('a deploy that is stopped from another host leaves the remaining hosts alon
 
 test('a deploy goes on to its end although the balancer cannot be told', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer(cluster, { api: { peer_port: false } }, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, { api: { peer_port: false } }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
   expect(await tier.ask(web, 'restart', 'web', '--everywhere')).toContain('web-2: ready')

@@ -6,7 +6,7 @@ import { expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { get } from '../../lab/harness/get.ts'
 import { programPath } from '../../lab/harness/programs.ts'
-import { loadOn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import type { SinkReport } from '../../src/cluster/api/index.ts'
 import { metricsText } from '../../src/cluster/api/server.ts'
@@ -25,7 +25,9 @@ function balancerOf(tier: Tier) {
   const tls = { bind: `${tier.ip(1)}:8443`, certificates: pem }
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web', tls } }
   const log = { ship: { file: join(tier.directory, 'all.json') } }
-  return tier.balancer({}, { api: { listen: `${tier.ip(1)}:7374` }, log }, PATIENT_CHECK, { frontends })
+  return tier.balancer({}, { api: { listen: `${tier.ip(1)}:7374` }, log }, LONG_TIMEOUT_CHECK, {
+    frontends,
+  })
 }
 
 /** Starts Prometheus with the example's files. Only the address and the intervals differ. */

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const ESC = '\u001b'
@@ -39,7 +39,7 @@ function openTop(tier: Tier, agent: TierAgent, env: object = {}) {
 test('muster top follows the size of the terminal, outlives the agent, and q restores the terminal', async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
   expect(await tier.ask(lb, 'top')).toMatch(/^[^\p{C}]+\n.*1 of 1 server in traffic\n +● web-2/su)
@@ -61,7 +61,7 @@ test('muster top follows the size of the terminal, outlives the agent, and q res
 test('muster top on another host shows a deploy, until its command is killed', async () => {
   await using tier = await Tier.open()
   const cluster = { encrypt: randomBytes(32).toString('base64') }
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   tier.backend('web-3', 3, { cluster })
   await untilReady(lb, ['web-2', 'web-3'])

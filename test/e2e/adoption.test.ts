@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import {
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   type MusterConfig,
   loadOn,
   poolOf,
@@ -24,7 +24,7 @@ test('no request is lost when balancer.config changes, the state directory is lo
       balancer: {
         stats: `${tier.ip(1)}:1936`,
         frontends: { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } },
-        pools: { web: { check: PATIENT_CHECK } },
+        pools: { web: { check: LONG_TIMEOUT_CHECK } },
         ...more,
       },
     } satisfies MusterConfig)

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { AddressTier } from '../../lab/harness/address-tier.ts'
 import { get } from '../../lab/harness/get.ts'
 import { open, send } from '../../lab/harness/keys.ts'
-import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import * as answers from '../../src/cluster/api/answers/index.ts'
 import { apiRequest, type Endpoint, toRawRequest } from '../../src/cluster/api/index.ts'
@@ -57,7 +57,7 @@ async function standUp(tier: Tier) {
   const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
   const log = { ship: { file: join(tier.directory, 'all.json'), syslog: 'tcp://127.0.0.1:9' } }
-  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true }, log }, PATIENT_CHECK, {
+  const lb = tier.balancer(keys, { api: { listen: ip, traefik: true }, log }, LONG_TIMEOUT_CHECK, {
     frontends: { http },
   })
   const { web: plain } = tier.services(server, 2) as { web: object }

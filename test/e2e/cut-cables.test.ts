@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { Hosts } from '../../lab/harness/hosts.ts'
 import {
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   readyIn,
   Tier,
   type TierAgent,
@@ -16,7 +16,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 const CUT_MS = 12_000
 
 /** The timeout of a client that waits until the cable is healed. */
-const PATIENCE_MS = 60_000
+const CLIENT_TIMEOUT_MS = 60_000
 
 /** Watches the pool for `CUT_MS`, and until `failed` members have failed. @returns every set of servers that took traffic */
 async function watchPool(balancer: TierAgent, failed?: number): Promise<string[]> {
@@ -37,13 +37,13 @@ test.concurrent('a balancer cut off from its cluster for 12 s sends traffic to a
   const hosts = await Hosts.open([1, 2, 3]) // in larger clusters of one balancer, suspicion lasts longer than the cut
   await using tier = await Tier.open(hosts)
   const names = ['plain-3', 'web-2']
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   tier.web('plain-3', 3)
   await untilReady(balancer, ['web-2'])
   await tier.serf('plain-3', 3, ['-tag', 'role=backend', '-join', tier.gossip(1)])
   await untilReady(balancer, names)
-  await using load = loadOn(tier, { timeoutMs: PATIENCE_MS })
+  await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
   await load.untilServed('web-2')
   await hosts.cutLink(1, ['gossip'])
   expect(await watchPool(balancer, 2)).toEqual([names.join()])
@@ -68,7 +68,7 @@ test.concurrent('a balancer without any network for 12 s uses the server on its 
   const balancer = tier.balancer({}, { services: tier.services('lb', 1) })
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
   await untilReady(balancer, names)
-  await using load = loadOn(tier, { timeoutMs: PATIENCE_MS })
+  await using load = loadOn(tier, { timeoutMs: CLIENT_TIMEOUT_MS })
   await load.untilServed('web-2')
   load.killBegins()
   await hosts.cutLink(1)
@@ -123,7 +123,7 @@ test.concurrent('an agent that receives nothing for 12 s and sees all members as
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const names = ['web-2', 'web-3']
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const [deaf] = [2, 3].map(host => tier.backend(`web-${host}`, host))
   await untilReady(balancer, names)
   await using load = loadOn(tier)

@@ -6,7 +6,7 @@ import { MUSTER } from '../../lab/harness/programs.ts'
 import {
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   untilReady,
@@ -26,7 +26,7 @@ async function standUp(tier: Tier) {
   const start = (version: string) =>
     `SERVER_NAME=$SERVER_NAME-${version} exec ${process.execPath} ${tier.webapp}`
   writeFileSync(app, start('v1'))
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const webs = NAMES.map((name, index) => {
     const { web } = tier.services(name, index + 2) as { web: object }
     return tier.muster(name, index + 2, {

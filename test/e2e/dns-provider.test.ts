@@ -3,7 +3,7 @@ import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { NameServer } from '../../lab/harness/name-server.ts'
-import { askMany, PATIENT_CHECK, poolOf, Tier } from '../../lab/harness/tier.ts'
+import { askMany, LONG_TIMEOUT_CHECK, poolOf, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { registryConformance, untilServing, untilWarning } from '../support/registry-conformance.ts'
 
@@ -87,7 +87,7 @@ test('SRV records give ports and weights, and a lower priority serves only when 
     `${tier.ip(4)} c.test`,
   ])
   const balancer = tier.balancer({}, { providers: { dns: { address: dns.address } } }, undefined, {
-    pools: { web: { check: PATIENT_CHECK, from: { dns: '_http._tcp.test' } } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK, from: { dns: '_http._tcp.test' } } },
   })
   await untilServing(balancer, [address(2), address(3)])
   await untilWarning(balancer, /"gone.test" has no address/)
@@ -118,7 +118,7 @@ test('apply changes the name server, and says so if the new one does not answer'
     { providers: { dns: { address: `${tier.ip(8)}:53` } } },
     undefined,
     {
-      pools: { web: { check: PATIENT_CHECK, from: { dns: 'web.test' } } },
+      pools: { web: { check: LONG_TIMEOUT_CHECK, from: { dns: 'web.test' } } },
     },
   )
   await untilWarning(
@@ -143,7 +143,7 @@ test('a pool that gets another list keeps no server of the old one', { tags: 'lo
   await dns.start()
   await dns.setHosts([2, 3, 4, 5].map(host => `${tier.ip(host)} ${host < 5 ? 'blue' : 'green'}.test`))
   const balancer = tier.balancer({}, { providers: { dns: { address: dns.address } } }, undefined, {
-    pools: { web: { check: PATIENT_CHECK, from: { dns: 'blue.test' } } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK, from: { dns: 'blue.test' } } },
   })
   await untilServing(balancer, [2, 3, 4].map(address))
   await tier.exec('sed', '-i', 's/blue/green/', join(balancer.directory, 'muster.yaml'))

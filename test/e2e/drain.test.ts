@@ -10,7 +10,7 @@ import { TestProcess } from '../../lab/harness/test-process.ts'
 import {
   RING_KEY,
   askMany,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   Tier,
   type TierAgent,
@@ -19,7 +19,7 @@ import {
 import { eventually } from '../../lab/harness/wait.ts'
 
 const LOCAL = { profile: 'local' }
-const CHECK = { ...PATIENT_CHECK, interval: '300ms' }
+const CHECK = { ...LONG_TIMEOUT_CHECK, interval: '300ms' }
 
 interface Outcome {
   readonly stdout: string

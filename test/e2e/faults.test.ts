@@ -7,7 +7,7 @@ import { startSerf } from '../../src/gossip/serf/index.ts'
 import {
   ask,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   readyIn,
   Tier,
@@ -20,7 +20,7 @@ const LOCAL = { profile: 'local' } // who has vanished is found within a second 
 
 test("kill -9 of the balancer's agent loses no request, and the next agent adopts HAProxy without a reload", async () => {
   await using tier = await Tier.open()
-  const first = tier.balancer({}, {}, PATIENT_CHECK)
+  const first = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   for (const host of [2, 3]) tier.backend(`web-${host}`, host)
   await untilReady(first, ['web-2', 'web-3'])
   const before = (await first.status()).balancer?.haproxy
@@ -28,7 +28,7 @@ test("kill -9 of the balancer's agent loses no request, and the next agent adopt
   await tier.signal('lb', 'KILL')
   await first.process.exited
   await load.untilServed('web-2')
-  const next = tier.balancer({}, {}, PATIENT_CHECK)
+  const next = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   await untilReady(next, ['web-2', 'web-3'])
   await load.untilServed('web-3')
   const after = (await next.status()).balancer?.haproxy
@@ -95,7 +95,7 @@ test('servers that start before any balancer wait for one', async () => {
 
 test('a supervised process that is killed leaves the pool at once, and returns when it has restarted', async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const hold = join(tier.directory, 'hold')
   const { web } = tier.services('web-2', 2) as { web: object }
   const command = `while [ -e ${hold} ]; do sleep 0.1; done; exec ${process.execPath} ${tier.webapp}`
@@ -160,7 +160,7 @@ test('a GET that crashes the application is repeated at most four times, and not
 test('the pool keeps its servers when all members fail at once while the servers live', async () => {
   await using tier = await Tier.open()
   const names = ['web-2', 'web-3', 'web-4']
-  const balancer = tier.balancer(LOCAL, {}, PATIENT_CHECK)
+  const balancer = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
   for (const host of [2, 3, 4]) tier.backend(`web-${host}`, host, { cluster: LOCAL })
   await untilReady(balancer, names)
   await using load = loadOn(tier)
@@ -193,7 +193,7 @@ test('the pool keeps its servers when all members fail at once while the servers
 test('a member whose name or tags would break a configuration only raises a counter and causes a warning', async () => {
   await using tier = await Tier.open()
   tier.defaultKey = undefined
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])
   const files = () => readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import {
   ask,
   linesOf,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   untilReady,
@@ -45,11 +45,11 @@ function askTimes(times: number, url: (index: number) => string): Promise<string
 test('the figures are those of both balancers, lose nothing in a reload, and name the requests that fail', async () => {
   await using tier = await Tier.open()
   const cluster = { encrypt: randomBytes(32).toString('base64') }
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const frontends = { http: { bind: `${tier.ip(3)}:8080`, pool: 'web' } }
   const other = tier.muster('lb-2', 3, {
     cluster: { ...cluster, join: [tier.gossip(1)] },
-    balancer: { stats: false, frontends, pools: { web: { check: PATIENT_CHECK } } },
+    balancer: { stats: false, frontends, pools: { web: { check: LONG_TIMEOUT_CHECK } } },
   })
   const web = startServer(tier, cluster)
   await Promise.all([untilCounting(lb), untilCounting(other)])
@@ -124,7 +124,7 @@ test('the history outlives a killed agent, and old counters raise no trouble', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const killed = tier.balancer({}, {}, PATIENT_CHECK)
+  const killed = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   startServer(tier, {})
   await untilCounting(killed)
   await askTimes(5, () => `${tier.site}orders`)

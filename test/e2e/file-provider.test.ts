@@ -7,7 +7,7 @@ import {
   sentencesIn,
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   Tier,
   type TierAgent,
@@ -30,7 +30,7 @@ function writeList(tier: Tier, name: string, hosts: readonly number[], labels = 
 
 /** Starts a balancer. Its configuration file is in a directory below the lists. */
 function balancerWith(tier: Tier, from?: object): TierAgent {
-  return tier.balancer({}, {}, undefined, { pools: { web: { check: PATIENT_CHECK, from } } })
+  return tier.balancer({}, {}, undefined, { pools: { web: { check: LONG_TIMEOUT_CHECK, from } } })
 }
 
 /** Waits until the pool has only these servers, and all take traffic. A number is a host of a list. */

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import type { HistoryPage, HistoryPools } from '../../src/cluster/api/index.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import {
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   siteTemplate,
   Tier,
@@ -40,7 +40,7 @@ const joined = (records: HistoryPage['records']) =>
 
 test.concurrent('an agent that was killed and restarted shows the earlier history and who was in the pool', async () => {
   await using tier = await Tier.open()
-  const first = tier.balancer({}, {}, PATIENT_CHECK)
+  const first = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)
   await untilReady(first, ['web-2'])
   const before = await eventually(
@@ -60,7 +60,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
     '0badc0de {"index":7,"at',
   ) // as if in the middle of a write
 
-  const second = tier.balancer({}, {}, PATIENT_CHECK)
+  const second = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   await untilReady(second, ['web-2'])
   await tier.signal('web-2', 'TERM')
   await web.process.exited
@@ -107,7 +107,7 @@ test.concurrent.for(['slots', "a template of one's own"])(
       tier.balancer(
         {},
         template === 'slots' ? {} : { balancer: { template: path, pools: { web: {} } } },
-        PATIENT_CHECK,
+        LONG_TIMEOUT_CHECK,
       )
     const first = start()
     tier.backend('web-2', 2)

@@ -4,14 +4,14 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../support/drivers/site.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 test.concurrent('a balancer boots with a full disk, and serves also a server that is new', async () => {
   await using tier = await Tier.open()
   const state = join(tier.directory, 'lb/s')
   await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=4m tmpfs ${state}`)
-  const first = tier.balancer({}, {}, PATIENT_CHECK)
+  const first = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-1', 2)
   await untilReady(first, ['web-1'])
   await tier.signal('lb', 'TERM')
@@ -38,8 +38,8 @@ test.concurrent('an open POST gets a 502 when its host loses power, and does not
     `import fs from 'node:fs'; import http from 'node:http'
     http.createServer(({ method }, response) => method === 'POST' ? ${onPost} : response.end()).listen(3000)`,
   )
-  const pools = { web: { check: PATIENT_CHECK, timeouts: { server: '1h' } } }
-  const lb = tier.balancer({}, {}, PATIENT_CHECK, { pools })
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '1h' } } }
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { pools })
   tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
   const statuses = curl(...STATUS, tier.site, '--next', ...STATUS, '--data', 'x=1', tier.site)

@@ -13,7 +13,7 @@ import {
   sentencesIn,
   loadOn,
   type MusterConfig,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   untilReady,
@@ -43,7 +43,7 @@ function balancerOf(tier: Tier, host: number, { tls, template }: BalancerOptions
     stats: false,
     template,
     frontends: { http: frontend },
-    pools: { web: { check: PATIENT_CHECK } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK } },
   }
 }
 

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { keyFor, open, send } from '../../lab/harness/keys.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest, type HistoryPage } from '../../src/cluster/api/index.ts'
 
@@ -37,7 +37,7 @@ beforeAll(async () => {
   const tls = { bind: `${ip}:8443`, certificates: [pem] }
   const frontends = { http: { bind: `${ip}:8080`, pool: 'web', tls } }
   const more = { dashboard: { listen: `${ip}:7375`, host: HOST }, api: { listen: ip } }
-  lb = tier.balancer(cluster, more, PATIENT_CHECK, { frontends })
+  lb = tier.balancer(cluster, more, LONG_TIMEOUT_CHECK, { frontends })
   web = tier.backend('web-1', 2, { cluster, api: { listen: tier.ip(2) } })
   await untilReady(lb, ['web-1'])
 })

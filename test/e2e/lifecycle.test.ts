@@ -12,7 +12,7 @@ import {
   ask,
   linesOf,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   siteTemplate,
   Tier,
@@ -105,7 +105,7 @@ test.concurrent('after SIGUSR2 during the start of an agent its services run on,
 
 test.concurrent('a second agent with the same run directory touches neither HAProxy nor the services of the first', async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])
   const before = await balancer.status()
@@ -159,7 +159,7 @@ const webOn = (tier: Tier, host: number, port: number, tag: string) => {
 
 test.concurrent("a service whose port has changed is drained and restarted at the agent's next start, and no request is lost", async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.muster('web-3', 3, {
     cluster: { join: [tier.gossip(1)] },
     services: { web: webOn(tier, 3, 3000, 'a') },
@@ -189,7 +189,7 @@ test.concurrent("a service whose port has changed is drained and restarted at th
 
 test.concurrent('a service that is renamed in the configuration is drained and replaced, and one that is removed is stopped', async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   tier.muster('web-3', 3, {
     cluster: { join: [tier.gossip(1)] },
     services: { web: webOn(tier, 3, 3000, 'a') },

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { Etcd } from '../../lab/harness/etcd.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
-import { PATIENT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, poolOf, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 /** The settings that `muster init` writes. */
@@ -35,7 +35,7 @@ function untilServing(balancer: TierAgent, ip: string) {
 test('a server whose address changes while it runs gets requests again', async () => {
   const hosts = await open([1, 2])
   await using tier = await Tier.open(hosts)
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = startServer(tier)
   await untilReady(lb, ['web-2'])
   await move(hosts, 2, 2, 12)
@@ -64,7 +64,7 @@ test('a registry loses the old address of a server before it gets the new one', 
 test('a balancer that boots with another address finds its servers', { tags: 'long' }, async () => {
   const hosts = await open([1, 2])
   await using tier = await Tier.open(hosts)
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK, { stats: false })
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK, { stats: false })
   startServer(tier)
   await untilReady(lb, ['web-2'])
   await tier.signal('lb', 'TERM')

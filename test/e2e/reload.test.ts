@@ -5,7 +5,7 @@ import { members, type RingAgent, serf } from '../../lab/harness/members.ts'
 import {
   ask,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   readyIn,
   siteTemplate,
   Tier,
@@ -79,7 +79,7 @@ test('a balancer serves the loopback port of its own host, and drains it before 
   const ip = tier.ip(9) // the ring has another loopback address
   const script = `http.createServer((_, r) => setTimeout(() => r.end(), 300)).listen(process.env.PORT, '${ip}')`
   const web = { command: [process.execPath, '-e', script], port: 'auto', pool: 'web', ip }
-  const host = tier.balancer({}, { services: { web } }, PATIENT_CHECK)
+  const host = tier.balancer({}, { services: { web } }, LONG_TIMEOUT_CHECK)
   await untilReady(host, ['lb'])
   let isRestarted = false
   const restart = tier.ask(host, 'restart', 'web').finally(() => (isRestarted = true))
@@ -98,7 +98,7 @@ test('after a failed apply, all old settings are in force, and a crash starts th
   const host = tier.balancer(
     {},
     { services: { web: { command, port: 'auto', pool: 'web' } } },
-    PATIENT_CHECK,
+    LONG_TIMEOUT_CHECK,
   )
   const readyPid = async (not?: number) => {
     const services = await eventually(
@@ -129,7 +129,7 @@ test('after a failed apply, all old settings are in force, and a crash starts th
 
 test('SIGHUP starts, changes and stops services without losing a request: new ones are ready before old ones are drained', async () => {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])
   const before = (await web.status()).services[0]?.pid

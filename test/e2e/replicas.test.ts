@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import {
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   readyIn,
   Tier,
   type TierAgent,
@@ -76,7 +76,7 @@ function edit(
 }
 
 async function twoHosts(tier: Tier, web: object = { scale: 2 }, other = web) {
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const hosts = [startHost(tier, 2, web), startHost(tier, 3, other)] as const
   return { balancer, hosts }
 }
@@ -115,7 +115,7 @@ describe('with scale', { tags: 'long' }, () => {
 
   test('the next agent adopts the replicas, and a change to scale keeps the instance that runs', async () => {
     await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const host = startHost(tier, 2, {})
     await untilSpread(balancer, [host], [1])
     const [{ pid } = {}] = await replicasOn(host)
@@ -150,7 +150,7 @@ describe('with scale', { tags: 'long' }, () => {
 
   test('a service that gets another name serves under the old one until the new replicas do', async () => {
     await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const host = startHost(tier, 2, { scale: 2 })
     await untilSpread(balancer, [host], [2])
     const sinceMs = Date.now()
@@ -197,7 +197,7 @@ describe('with scale', { tags: 'long' }, () => {
 
   test('a falling number cuts no long request, but a shutdown does not wait for it', async () => {
     await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const app = `require('http').createServer((q, s) => q.url === '/' ? s.end() : s.write('.')).listen(process.env.PORT, process.env.HOST)`
     const host = startHost(tier, 2, {
       scale: 2,
@@ -273,7 +273,7 @@ describe('with scale', { tags: 'long' }, () => {
 
   test('a host whose replicas no balancer can reach does not take the place of one that works', async () => {
     await using tier = await Tier.open()
-    const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
     const good = startHost(tier, 2, { scale: 2 })
     await untilSpread(balancer, [good], [2])
     const sinceMs = Date.now()

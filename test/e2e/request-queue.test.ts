@@ -6,7 +6,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 
 const FROZEN_MS = 8_000
 /** Requests may wait longer than by default, because a busy machine needs time to start a server. */
-const PATIENT = { hold: { time: '30s' }, timeouts: { server: '60s' } }
+const LONG_TIMEOUTS = { hold: { time: '30s' }, timeouts: { server: '60s' } }
 const NOTHING = { lost: 0, unsent: 0, doubled: 0, failures: [] }
 
 test.each(['slots', 'named'])(
@@ -14,7 +14,7 @@ test.each(['slots', 'named'])(
   async template => {
     await using tier = await Tier.open()
     const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
-    const pools = { web: { check: { http: '/' }, ...PATIENT } }
+    const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
     const balancer = tier.balancer({}, { balancer: { template, stats: false, frontends, pools } })
     const backend = tier.backend('web-2', 2, { restart: { min: '1500ms', max: '1500ms' } })
     await untilReady(balancer, ['web-2'])
@@ -53,7 +53,7 @@ test('when all servers of a site with 600 requests a second are frozen for 8 s, 
 }, async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
-  const pools = { web: { check: { http: '/' }, ...PATIENT } }
+  const pools = { web: { check: { http: '/' }, ...LONG_TIMEOUTS } }
   const balancer = tier.balancer({}, { balancer: { stats: false, frontends, pools } })
   const names = ['web-2', 'web-3', 'web-4']
   const servers = names.map((name, at) => tier.backend(name, at + 2))

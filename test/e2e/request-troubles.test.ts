@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { findHaproxy } from '../../src/balancer/haproxy/index.ts'
 import { curl, STATUS } from '../support/drivers/site.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
@@ -39,7 +39,7 @@ async function siteOf(
 ): Promise<TierAgent> {
   tier.webapp = join(tier.directory, 'app.mjs')
   writeFileSync(tier.webapp, application)
-  const lb = tier.balancer({}, {}, PATIENT_CHECK, settings)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, settings)
   const names = Array.from({ length: serverCount }, (_, index) => `web-${index + 1}`)
   for (const [index, name] of names.entries()) tier.backend(name, index + 2)
   await untilReady(lb, names)
@@ -73,7 +73,7 @@ test.concurrent('requests that hang are an outage, although the health check pas
 
 test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', async () => {
   await using tier = await Tier.open()
-  const pools = { web: { check: PATIENT_CHECK, timeouts: { server: '2s' } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '2s' } } }
   const extra = { defaults: 'timeout http-request 10m' }
   const lb = await siteOf(tier, 1, { pools, max_connections: 100, extra })
   await Promise.all([

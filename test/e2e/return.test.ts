@@ -1,7 +1,7 @@
 /** A balancer that leaves on purpose and comes back: nobody goes after a member that left, so that it has to be found. */
 import { connect } from 'node:net'
 import { expect, test } from 'vitest'
-import { loadOn, PATIENT_CHECK, poolOf, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
@@ -9,7 +9,7 @@ const NAMES = ['web-2', 'web-3', 'web-4']
 test('a balancer that left and restarts without a join list has its whole pool back, and loses no request', async () => {
   await using tier = await Tier.open()
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
-  const web = { check: PATIENT_CHECK, hold: { time: '30s' }, timeouts: { server: '60s' } }
+  const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '30s' }, timeouts: { server: '60s' } }
   const site = { balancer: { stats: false, frontends, pools: { web } } }
   const first = tier.balancer({}, site)
   const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host))

@@ -7,7 +7,13 @@ import { Agent, request } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { sentencesIn, PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import {
+  sentencesIn,
+  LONG_TIMEOUT_CHECK,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const BALANCERS = [1, 2, 3]
@@ -110,7 +116,7 @@ function balancerOn(tier: Tier, host: number, cluster: object): TierAgent {
     balancer: {
       stats: `${tier.ip(host)}:1936`,
       frontends,
-      pools: { web: { check: { ...PATIENT_CHECK, interval: '500ms' }, sticky: 'cookie' } },
+      pools: { web: { check: { ...LONG_TIMEOUT_CHECK, interval: '500ms' }, sticky: 'cookie' } },
     },
   })
 }

@@ -1,7 +1,7 @@
 /** Operators see the number of replicas, and set it by hand. */
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { PATIENT_CHECK, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
@@ -27,7 +27,7 @@ const historyOf = async (agent: TierAgent, kind: 'scale' | 'status') => {
 
 test('muster scale sets the number for the whole ring, and status, history and metrics show it', async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: 1 })
   await untilSaid(lb, 'web: 1 replica. The number is fixed.', 1)
 
@@ -53,7 +53,7 @@ test('a host without a replica is well, and a lost host is named as replaced', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = { scale: 1 }
   const first = startHost(tier, 2, web)
   await untilSaid(lb, 'web: 1 replica.', 1)
@@ -93,7 +93,7 @@ test('muster scale says what is missing if the hosts cannot start the number', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const scale = { min: 2, max: 2, max_per_host: 2 }
   startHost(tier, 2, { scale })
   startHost(tier, 3, { scale, command: 'echo Error: no such library; exit 1' })
@@ -106,7 +106,7 @@ test('muster scale says what is missing if the hosts cannot start the number', {
 
 test('a pool that sleeps is well, and so is the request that wakes it', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })
   const untilAsleep = async () => {
     await untilSaid(host, 'web: 0 replicas (0 to 2). No request has come lately', 1)

@@ -8,7 +8,7 @@ import {
   ask,
   linesOf,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   readyIn,
   RING_KEY,
   Tier,
@@ -66,7 +66,12 @@ async function openSite(servers: number) {
         stats: false,
         frontends: { http: { bind: `${tier.ip(host)}:${tier.ports.site}`, pool: 'web' } },
         pools: {
-          web: { check: PATIENT_CHECK, hold: { time: '100s' }, timeouts: { server: '120s' }, scale },
+          web: {
+            check: LONG_TIMEOUT_CHECK,
+            hold: { time: '100s' },
+            timeouts: { server: '120s' },
+            scale,
+          },
         },
       }
       return tier.muster(name, host, { cluster: cluster(host), balancer }, env)

@@ -5,15 +5,15 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { WebSocket } from 'ws'
-import { ask, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { ask, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { wantedOn } from '../support/wanted.ts'
 
-const PATIENT = { check: PATIENT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
+const LONG_TIMEOUTS = { check: LONG_TIMEOUT_CHECK, hold: { time: '50s' }, timeouts: { server: '60s' } }
 
 test('with min: 0 a request starts the first replica, which stops when nobody comes, and starts again', async () => {
   await using tier = await Tier.open()
-  const { host } = await startSleeping(tier, PATIENT)
+  const { host } = await startSleeping(tier, LONG_TIMEOUTS)
   expect(await replicasOn(host)).toEqual([])
   expect(await ask(tier.site)).toBe('host')
   await untilAsleep(host) // although HAProxy checks the replica each second
@@ -22,7 +22,7 @@ test('with min: 0 a request starts the first replica, which stops when nobody co
 
 test('no request is lost that comes while the last replica stops', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
-  const { balancer, host } = await startSleeping(tier, PATIENT)
+  const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS)
   const moments = [
     async () => (await wantedOn(balancer, 'web')) === 0,
     async () => (await replicasOn(host)).every(state => state !== 'ready'),
@@ -39,10 +39,10 @@ test('no request is lost that comes while the last replica stops', { tags: 'long
 test('an open WebSocket keeps the last replica, also across a reload', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const other = {
-    ...PATIENT,
+    ...LONG_TIMEOUTS,
     scale: { min: 0, max: 1, concurrency: 1, down_after: '3s', command: 'true' },
   }
-  const { balancer, host } = await startSleeping(tier, PATIENT, { other })
+  const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS, { other })
   const socket = new WebSocket(tier.site.replace('http', 'ws'))
   await once(socket, 'open')
   /** The pool `other` has a longer `down_after`. When it sleeps again, `web` has had the time for that, too. */
@@ -67,7 +67,7 @@ test('an open WebSocket keeps the last replica, also across a reload', { tags: '
 
 test('status warns if requests cannot wait for the first replica', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
-  const { balancer } = await startSleeping(tier, { check: PATIENT_CHECK, hold: { time: '0s' } })
+  const { balancer } = await startSleeping(tier, { check: LONG_TIMEOUT_CHECK, hold: { time: '0s' } })
   expect(await tier.ask(balancer, 'why', 'web').catch(String)).toContain('its requests cannot wait')
 })
 
@@ -91,7 +91,7 @@ test('the first requests get a 503 when the start of their replica fails', {
 async function wakeSlowly(tier: Tier) {
   const gate = join(tier.directory, 'gate')
   const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`
-  const web = { check: PATIENT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
+  const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
   const { balancer } = await startSleeping(tier, web, {}, command)
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
   const answers = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))

@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { programPath } from '../../lab/harness/programs.ts'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { ScaleTier } from '../../lab/harness/scale-tier.ts'
-import { loadOn, PATIENT_CHECK, readyIn, verdictOn } from '../../lab/harness/tier.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, readyIn, verdictOn } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 
 /** A registry with one empty image. Its label `version` is the content of the file in the first argument. */
@@ -37,7 +37,7 @@ test('a host without a replica pulls the new image, and later heals with it alth
     hosts: 2,
     scale: 1,
     containers: true,
-    pool: { check: PATIENT_CHECK },
+    pool: { check: LONG_TIMEOUT_CHECK },
   })
   const { agent: lb } = tier.balancers[0] as Machine
   const version = join(tier.directory, 'version')

@@ -6,7 +6,7 @@ import { MUSTER } from '../../lab/harness/programs.ts'
 import {
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   readyIn,
   Tier,
@@ -30,7 +30,7 @@ class Ring {
   readonly #settings: object
   readonly #app: string
 
-  constructor(tier: Tier, hosts: number, settings: object, check: object = PATIENT_CHECK) {
+  constructor(tier: Tier, hosts: number, settings: object, check: object = LONG_TIMEOUT_CHECK) {
     this.tier = tier
     this.#settings = settings
     this.#app = join(tier.directory, 'app.sh')

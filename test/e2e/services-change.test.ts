@@ -3,7 +3,13 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { serf } from '../../lab/harness/members.ts'
-import { linesOf, PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import {
+  linesOf,
+  LONG_TIMEOUT_CHECK,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { curl } from '../support/drivers/site.ts'
 
@@ -28,7 +34,7 @@ const versions = (tier: Tier) => linesOf(pidsOf(tier)).map(line => line.split(' 
 
 /** On a busy machine, the slow request stays open for longer than the default 30 s. */
 function startBalancer(tier: Tier): TierAgent {
-  const pools = { web: { check: PATIENT_CHECK, timeouts: { server: '10m' } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '10m' } } }
   return tier.balancer({}, {}, undefined, { pools })
 }
 

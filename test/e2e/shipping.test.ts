@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import {
   ask,
   linesOf,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   untilReady,
@@ -90,7 +90,7 @@ test('an agent whose sink is down says at its stop how much is left, and the nex
 test('balancer.access_log writes each request into a file, and apply changes the file', async () => {
   await using tier = await Tier.open()
   const [first, second] = [join(tier.directory, 'first.log'), join(tier.directory, 'second.log')]
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK, { access_log: first })
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, { access_log: first })
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])
   await ask(`${tier.site}one`)

@@ -5,7 +5,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { sentencesIn, PATIENT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
+import { sentencesIn, LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { send } from '../../lab/harness/keys.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
@@ -27,7 +27,7 @@ test('status, doctor and /metrics name a sink that refuses, without its token, a
   writeFileSync(token_file, 'the-wrong-token')
   const url = `http://127.0.0.1:${(sink.address() as AddressInfo).port}`
   const log = { ship: { file: join(tier.directory, 'all.json') } }
-  const lb = tier.balancer({}, { log, api: { listen: tier.ip(1) } }, PATIENT_CHECK)
+  const lb = tier.balancer({}, { log, api: { listen: tier.ip(1) } }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { log: { ship: { otlp: { url, token_file } } } })
   await untilReady(lb, ['web-2'])
 

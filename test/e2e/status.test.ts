@@ -5,7 +5,7 @@ import {
   ask,
   linesOf,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   siteTemplate,
   Tier,
   type TierAgent,
@@ -20,7 +20,7 @@ test('every host says the same about the users, and notify tells the start and t
   await using tier = await Tier.open()
   const told = join(tier.directory, 'told')
   const notify = `echo "$NOTIFY_STATUS_BEFORE > $NOTIFY_STATUS: $NOTIFY_SUMMARY" >> ${told}`
-  const lb = tier.balancer({}, { notify }, PATIENT_CHECK)
+  const lb = tier.balancer({}, { notify }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-1', 2)
   await untilReady(lb, ['web-1'])
   // Only the second balancer has the pool `api`, which has no server.
@@ -28,7 +28,7 @@ test('every host says the same about the users, and notify tells the start and t
   const balancer = {
     stats: false,
     frontends,
-    pools: { web: { check: PATIENT_CHECK }, api: { hold: { time: '0s' } } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK }, api: { hold: { time: '0s' } } },
   }
   const other = tier.muster('lb-2', 3, { cluster: { join: [tier.gossip(1)] }, balancer })
   await eventually(
@@ -98,10 +98,10 @@ test('two balancers send one message for a worker that keeps crashing, and all v
   await using tier = await Tier.open()
   const told = join(tier.directory, 'told')
   const notify = `echo "$NOTIFY_STATUS: $NOTIFY_SUMMARY" >> ${told}`
-  const lb = tier.balancer({}, { notify }, PATIENT_CHECK)
+  const lb = tier.balancer({}, { notify }, LONG_TIMEOUT_CHECK)
   const cluster = { join: [tier.gossip(1)] }
   const frontends = { http: { bind: `${tier.ip(3)}:8080`, pool: 'web' } }
-  const balancer = { stats: false, frontends, pools: { web: { check: PATIENT_CHECK } } }
+  const balancer = { stats: false, frontends, pools: { web: { check: LONG_TIMEOUT_CHECK } } }
   const other = tier.muster('lb-2', 3, { cluster, balancer, notify })
   tier.backend('web-1', 2)
   for (const agent of [lb, other]) await untilReady(agent, ['web-1'])
@@ -137,7 +137,7 @@ test('a balancer names a variable that differs, a cookie that is too large, and 
     createServer(({ url }, response) => setTimeout(() => response.end(), url === '/report' ? 300 : 0))
       .listen(process.env.PORT, process.env.HOST)`,
   )
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   for (const [index, name] of ['web-1', 'web-2'].entries()) {
     const { web } = tier.services(name, index + 2) as { web: { env: object } }
     const services = { web: { ...web, env: { ...web.env, SESSION_SECRET: `very-secret-${index}` } } }
@@ -162,7 +162,7 @@ test('a balancer names a variable that differs, a cookie that is too large, and 
 
 test('an empty pool names the server that was stopped last', async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer({}, {}, PATIENT_CHECK)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const names = ['web-1', 'web-2', 'web-3']
   const agents = names.map((name, index) => tier.backend(name, index + 2))
   await untilReady(lb, names)

@@ -14,7 +14,7 @@ import { Scope } from '../../src/base/tools/index.ts'
 import { rpcSocketOf } from '../../src/cluster/api/index.ts'
 import { connectRpc, type RpcClient } from '../../src/gossip/serf/index.ts'
 import { MUSTER, WEBAPP } from '../../lab/harness/programs.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 const USERS = 200
@@ -242,7 +242,7 @@ async function standUp(
   sticky: object,
 ): Promise<{ lb: TierAgent; clients: Map<string, RpcClient> }> {
   const cluster = { profile: 'local' }
-  const pools = { web: { check: PATIENT_CHECK, timeouts: { server: '30s' }, ...sticky } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '30s' }, ...sticky } }
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
   const lb = tier.balancer(cluster, { balancer: { stats: `${tier.ip(1)}:1936`, frontends, pools } })
   for (const host of [11, 12]) tier.backend(`web-${host}`, host, { cluster })

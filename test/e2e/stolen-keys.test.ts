@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { connect } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
-import { PATIENT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/balancer/acme/account.ts'
 import { orderCertificate } from '../../src/balancer/acme/drivers/order.ts'
@@ -23,7 +23,7 @@ function startHttps(tier: Tier, authority: TestAuthority): TierAgent {
   const tls = { bind: `${tier.ip(1)}:443`, hosts: [NAME] }
   const frontends = { http: { bind: `${tier.ip(1)}:80`, pool: 'web', tls } }
   const keys = { ...cluster, balancer_key: BALANCER }
-  return tier.balancer(keys, { acme: authority.settings }, PATIENT_CHECK, { frontends })
+  return tier.balancer(keys, { acme: authority.settings }, LONG_TIMEOUT_CHECK, { frontends })
 }
 
 /** @returns the public key of the site. @throws if a browser would refuse it */
@@ -64,7 +64,7 @@ async function restart(tier: Tier, agent: TierAgent, host: number, env = {}): Pr
 
 test('muster keys --rotate lasts over a restart, and doctor fails if the next start would use another key', async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
   await tier.ask(web, 'keys', '--rotate')
@@ -87,7 +87,7 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
 
 test('the history has the address of a member that restarts a service', async () => {
   await using tier = await Tier.open()
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
   const { status } = await askWith(RING, tier.ip(2), '/v1/restart?service=web&user=ops', 'POST')

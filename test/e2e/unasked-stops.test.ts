@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
-import { linesOf, PATIENT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
+import { linesOf, LONG_TIMEOUT_CHECK, Tier, type TierAgent } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 
 test('a surplus worker may end its job, until somebody asks for a stop. Then doctor names stop.timeout', async () => {
@@ -36,7 +36,7 @@ test('a surplus worker may end its job, until somebody asks for a stop. Then doc
 
 test('a surplus replica keeps its sticky client, who reads for a while', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
-  tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, sticky: 'cookie' } } })
+  tier.balancer({}, {}, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, sticky: 'cookie' } } })
   const env = {
     HOST: tier.ip(2),
     SERVER_IP: tier.ip(2),

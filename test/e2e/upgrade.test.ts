@@ -15,7 +15,7 @@ import { expect, test } from 'vitest'
 import type { Load } from '../../lab/load/index.ts'
 import { MUSTER, programPath } from '../../lab/harness/programs.ts'
 import {
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   loadOn,
   type MusterConfig,
   poolOf,
@@ -45,7 +45,7 @@ async function expectNothingLost(tier: Tier, load: Load): Promise<void> {
 
 function siteOf(tier: Tier, more: object = {}): MusterConfig {
   const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
-  const pools = { web: { check: PATIENT_CHECK } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK } }
   return { balancer: { stats: `${tier.ip(1)}:1936`, frontends, pools, ...more } }
 }
 

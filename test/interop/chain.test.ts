@@ -9,7 +9,7 @@ import { serf } from '../../lab/harness/members.ts'
 import {
   ask,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   readyIn,
   Tier,
@@ -23,7 +23,7 @@ const LOCAL = { profile: 'local' } // who has vanished is found within a second 
 
 test("a server that dies and one that leaves while the balancer's agent is down get no traffic from the next agent", async () => {
   await using tier = await Tier.open()
-  const first = tier.balancer(LOCAL, {}, PATIENT_CHECK)
+  const first = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
   const backends = [2, 3, 4].map(host => tier.backend(`web-${host}`, host, { cluster: LOCAL }))
   await untilReady(first, ['web-2', 'web-3', 'web-4'])
   const dying = (await backends[1]?.status())?.services[0]?.pid as number
@@ -36,7 +36,7 @@ test("a server that dies and one that leaves while the balancer's agent is down 
   await Promise.all([tier.signal(dying, 'KILL'), tier.signal('web-4', 'TERM')])
   await Promise.all([backends[1]?.process.exited, backends[2]?.process.exited])
   load.killEnds()
-  const next = tier.balancer(LOCAL, {}, PATIENT_CHECK)
+  const next = tier.balancer(LOCAL, {}, LONG_TIMEOUT_CHECK)
   await untilReady(next, ['web-2'])
   await eventually(
     () => poolOf(next),

@@ -10,7 +10,7 @@ import {
   askMany,
   loadOn,
   type MusterConfig,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   verdictOn,
@@ -114,7 +114,7 @@ test('behind a balancer that reads only Consul, restarts, fewer replicas and a s
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
-  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web' } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web' } } }
   tier.balancer({}, { providers }, undefined, { pools })
   const fixed = server(tier, consul, 2)
   const replicas = server(tier, consul, 3, { port: 'auto', replicas: 2 })
@@ -137,7 +137,7 @@ test('in a ring without a balancer, a deploy, a lower scale and a changed servic
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
-  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web' } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web' } } }
   tier.balancer({}, { providers }, undefined, { pools })
   const cluster = { join: [tier.gossip(2)], encrypt: Buffer.alloc(32, 7).toString('base64') }
   const scaled = server(tier, consul, 2, { port: 'auto', scale: 2 }, { cluster })
@@ -168,7 +168,7 @@ test('a server that a balancer sees in the ring and in Consul can be drained, re
   await using tier = await Tier.open()
   const consul = await Consul.start(tier)
   const providers = { consul: { address: consul.address } }
-  const pools = { web: { check: PATIENT_CHECK, from: { consul: 'web', ring: true } } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web', ring: true } } }
   const balancer = tier.balancer({}, { providers }, undefined, { pools })
   const cluster = { join: [tier.gossip(1)] }
   const leaving = server(tier, consul, 2, { pool: 'web' }, { cluster })

@@ -10,7 +10,7 @@ import type { Load } from '../../lab/load/index.ts'
 import { WEBAPP } from '../../lab/harness/programs.ts'
 import {
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   Tier,
   type TierAgent,
@@ -41,7 +41,7 @@ async function standUp(tier: Tier, count: number, more: object = {}): Promise<Si
   const release = (script: string) => writeFileSync(app, script)
   release(RUN)
   const cluster = { profile: 'local', encrypt: KEY }
-  const lb = tier.balancer(cluster, {}, PATIENT_CHECK)
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
   const names = Array.from({ length: count }, (_, index) => `web-${index + 2}`)
   const webs = names.map((name, index) => {
     const { web } = tier.services(name, index + 2) as { web: { env: Record<string, string> } }

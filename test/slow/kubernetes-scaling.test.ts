@@ -10,7 +10,7 @@ import {
   sentencesIn,
   ask,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   Tier,
   type TierAgent,
@@ -94,7 +94,12 @@ class Site implements AsyncDisposable {
     this.tier = tier
     this.cluster = cluster
     const providers = { kubernetes: { kubeconfig: cluster.kubeconfig('muster') } }
-    const web = { from: { kubernetes: 'prod/web' }, check: PATIENT_CHECK, hold: { time: '25s' }, scale }
+    const web = {
+      from: { kubernetes: 'prod/web' },
+      check: LONG_TIMEOUT_CHECK,
+      hold: { time: '25s' },
+      scale,
+    }
     this.balancer = tier.balancer({}, { providers }, undefined, { pools: { web } })
     this.#kubelet = this.#runPods()
   }

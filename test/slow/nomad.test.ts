@@ -9,7 +9,7 @@ import {
   sentencesIn,
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   readyIn,
   Tier,
@@ -214,7 +214,7 @@ async function startSite(tier: Tier, provider: 'nomad' | 'consul', pool: object 
 
 function startBalancer(tier: Tier, providers: object, pool: object): TierAgent {
   return tier.balancer({}, { providers }, undefined, {
-    pools: { web: { check: PATIENT_CHECK, ...pool } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK, ...pool } },
   })
 }
 

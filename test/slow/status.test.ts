@@ -7,7 +7,7 @@ import { Site } from '../../lab/soak/verdict/site.ts'
 import { apiRequest, summaryLine, type Summary } from '../../src/cluster/api/index.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 
-const PATIENCE_MS = 60_000
+const TIMEOUT_MS = 60_000
 const SERVERS = ['web-1', 'web-2', 'web-3']
 
 const pause = (seconds: number) => sleep(systemClock, seconds * 1_000)
@@ -20,7 +20,7 @@ const untilSaid = (site: Site, balancer: Machine, words: RegExp) =>
     async () => textOf(await site.summaryOn(balancer)),
     text => words.test(text),
     200,
-    PATIENCE_MS,
+    TIMEOUT_MS,
   )
 
 /** Returns all that the balancers say in this time, a line for each summary. */

@@ -3,7 +3,14 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { Etcd } from '../../lab/harness/etcd.ts'
-import { sentencesIn, askMany, loadOn, PATIENT_CHECK, Tier, verdictOn } from '../../lab/harness/tier.ts'
+import {
+  sentencesIn,
+  askMany,
+  loadOn,
+  LONG_TIMEOUT_CHECK,
+  Tier,
+  verdictOn,
+} from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { ZooKeeper } from '../../lab/harness/zookeeper.ts'
 import { Scope } from '../../src/base/tools/index.ts'
@@ -147,7 +154,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     await using tier = await Tier.open()
     const store = await start(tier)
     const providers = { [registry]: { address: store.server.address } }
-    const pools = { web: { check: PATIENT_CHECK, from: { [registry]: '/services/web' } } }
+    const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { [registry]: '/services/web' } } }
     const balancer = tier.balancer({}, { providers }, undefined, { pools })
     const [first, second] = [agent(tier, store, 2), agent(tier, store, 3)]
     const untilAnswering = (wanted: string) =>

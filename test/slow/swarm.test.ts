@@ -6,7 +6,7 @@ import {
   sentencesIn,
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   readyIn,
   Tier,
   verdictOn,
@@ -104,7 +104,7 @@ test('labels on a service are named, and its host name reaches no other site', a
 function startBalancer(swarm: Swarm, tier: Tier, more: object = {}) {
   const providers = { swarm: { address: swarm.addressOf(MANAGER) } }
   return tier.balancer({}, { providers }, undefined, {
-    pools: { web: { check: PATIENT_CHECK, from: { swarm: 'web' }, ...more } },
+    pools: { web: { check: LONG_TIMEOUT_CHECK, from: { swarm: 'web' }, ...more } },
   })
 }
 

@@ -5,7 +5,7 @@ import {
   sentencesIn,
   askMany,
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   poolOf,
   Tier,
   type TierAgent,
@@ -57,7 +57,7 @@ export function registryConformance(
     const add = async (number: number) => void addresses.set(number, await rig.add(number))
     await add(2)
     let balancer = tier.balancer({}, { providers: rig.providers ?? {} }, undefined, {
-      pools: { web: { check: PATIENT_CHECK, from: rig.from } },
+      pools: { web: { check: LONG_TIMEOUT_CHECK, from: rig.from } },
     })
     const untilInTraffic = async (...numbers: number[]) => {
       await untilServing(

@@ -8,7 +8,7 @@ import { startLoad } from './load.ts'
 import type { LoadConfig } from './load-config.ts'
 
 const deps = { clock: systemClock, random: seededRandom(7) }
-const PATIENT = { timeout: 120_000, interval: 5 }
+const LONG_TIMEOUT = { timeout: 120_000, interval: 5 }
 type Handler = (request: IncomingMessage, response: ServerResponse, nth: number) => void
 
 async function listen(
@@ -118,7 +118,7 @@ test('requests that the prover cannot send are not lost, but the run proves noth
   const held: (() => void)[] = []
   await using site = await listen((request, response) => held.push(() => response.end(idOf(request))))
   const load = startLoad({ ...site.config, inFlightMax: 5 }, deps)
-  await vi.waitUntil(() => held.length === 5 && load.stats().unsent > 0, PATIENT)
+  await vi.waitUntil(() => held.length === 5 && load.stats().unsent > 0, LONG_TIMEOUT)
   const stopped = load.stop()
   for (const answer of held) answer()
   const stats = await stopped
@@ -129,7 +129,7 @@ test('requests that the prover cannot send are not lost, but the run proves noth
 test('a site that stops answering loses the requests that were sent, also if others could not be sent', async () => {
   await using site = await listen(() => {})
   const load = startLoad({ ...site.config, inFlightMax: 5, timeoutMs: 200 }, deps)
-  await vi.waitUntil(() => load.stats().unsent > 0, PATIENT)
+  await vi.waitUntil(() => load.stats().unsent > 0, LONG_TIMEOUT)
   const stats = await load.stop()
   expect(findObjections(stats)).toContain(`${stats.sent} requests were lost`)
 })

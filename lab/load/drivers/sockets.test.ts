@@ -39,11 +39,11 @@ async function listen(echo: Echo, more: { socketLifeMs?: number; timeoutMs?: num
 
 /** A short timeout, so that the test does not wait long for missing echoes. */
 const QUICK = { timeoutMs: 400 }
-const PATIENT = { timeout: 120_000, interval: 5 }
+const LONG_TIMEOUT = { timeout: 120_000, interval: 5 }
 
 test('no message is lost when connections reach their planned end and are replaced', async () => {
   await using site = await listen((socket, text) => socket.send(text), { socketLifeMs: 100 })
-  await vi.waitUntil(() => site.opened() > 100, PATIENT)
+  await vi.waitUntil(() => site.opened() > 100, LONG_TIMEOUT)
   const stats = await site.load.stop()
   expect(stats).toMatchObject({ lost: 0, doubled: 0, unknown: 0, inFlight: 0, good: stats.sent })
   expect(stats.byServer['web-1']).toBe(stats.sent)
@@ -54,7 +54,7 @@ test('a connection that breaks counts as lost, also if no message was waiting', 
     if (nth % 50 === 49) socket.terminate()
     else socket.send(text, () => void (nth % 50 === 10 && socket.close(1001)))
   })
-  await vi.waitUntil(() => site.load.stats().lost > 5, PATIENT)
+  await vi.waitUntil(() => site.load.stats().lost > 5, LONG_TIMEOUT)
   const stats = await site.load.stop()
   expect(stats.good + stats.lost).toBe(stats.sent)
   expect(stats.failures[0]?.what).toMatch(/^cut after \d+\.\d s/)
@@ -64,7 +64,7 @@ test('a message with two echoes counts as doubled', async () => {
   await using site = await listen((socket, text, nth) => {
     for (let i = nth % 20 === 7 ? 0 : 1; i < 2; i++) socket.send(text)
   })
-  await vi.waitUntil(() => site.load.stats().doubled > 3, PATIENT)
+  await vi.waitUntil(() => site.load.stats().doubled > 3, LONG_TIMEOUT)
   expect((await site.load.stop()).lost).toBe(0)
 })
 
@@ -73,7 +73,7 @@ test('a message without an echo is lost after its timeout, or when a later echo 
     (socket, text, nth) => void (nth % 20 !== 7 && socket.send(text)),
     QUICK,
   )
-  await vi.waitUntil(() => site.load.stats().lost > 3, PATIENT)
+  await vi.waitUntil(() => site.load.stats().lost > 3, LONG_TIMEOUT)
   const stats = await site.load.stop()
   const messages = stats.failures.filter(({ how }) => how === 'WebSocket') // without connections that were slow to open
   const seen = new Set(messages.map(({ what }) => what))
@@ -87,7 +87,7 @@ test('a message whose echo arrives out of order is lost', async () => {
     if (nth % 37 < 36) socket.send(text)
     else socket.once('message', () => setImmediate(() => socket.send(text)))
   })
-  await vi.waitUntil(() => site.load.stats().lost > 2, PATIENT)
+  await vi.waitUntil(() => site.load.stats().lost > 2, LONG_TIMEOUT)
   const stats = site.load.stats()
   expect(stats.failures[0]).toMatchObject({ what: 'a later echo came first', kind: 'websocket' })
 })
@@ -98,18 +98,18 @@ test('messages on a broken connection are unknown only if its own server was bei
     open.add(socket)
     socket.send(text)
   })
-  await vi.waitUntil(() => open.size >= 40, PATIENT)
+  await vi.waitUntil(() => open.size >= 40, LONG_TIMEOUT)
   site.load.killBegins('web-2')
   for (const socket of open) socket.terminate()
   open.clear()
-  await vi.waitUntil(() => site.load.stats().lost >= 40, PATIENT)
+  await vi.waitUntil(() => site.load.stats().lost >= 40, LONG_TIMEOUT)
   site.load.killEnds('web-2')
-  await vi.waitUntil(() => open.size >= 40, PATIENT)
+  await vi.waitUntil(() => open.size >= 40, LONG_TIMEOUT)
   const before = site.load.stats()
   site.load.killBegins('web-1')
   for (const socket of open) socket.terminate()
   site.load.killEnds('web-1')
-  await vi.waitUntil(() => site.load.stats().unknown >= 40, PATIENT)
+  await vi.waitUntil(() => site.load.stats().unknown >= 40, LONG_TIMEOUT)
   const stats = await site.load.stop()
   expect(stats.lost).toBe(before.lost)
   expect(before.unknown).toBe(0)
@@ -124,7 +124,7 @@ test('a server without WebSockets loses every message, and its answer is the rea
     { url, rates: { websocket: 20 } },
     { clock: systemClock, random: seededRandom(3) },
   )
-  await vi.waitUntil(() => load.stats().lost > 10, PATIENT)
+  await vi.waitUntil(() => load.stats().lost > 10, LONG_TIMEOUT)
   const stats = await load.stop()
   expect(stats).toMatchObject({ lost: stats.sent, unsent: 0 })
   expect(new Set(stats.failures.map(({ what }) => what))).toEqual(new Set(['status 404']))

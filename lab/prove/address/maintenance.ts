@@ -138,9 +138,9 @@ class Operator {
     yield { name, moves: 1, perform: () => this.#stopAtLimit(active) }
   }
 
-  /** @param isPatient false: the drain comes while the former active balancer still has connections, and must wait for them */
-  #moveTo(balancer: Machine, isPatient: boolean): Act {
-    const args = ['move-address', balancer.name, ...(isPatient ? [] : ['--no-wait'])]
+  /** @param waits false: the drain comes while the former active balancer still has connections, and must wait for them */
+  #moveTo(balancer: Machine, waits: boolean): Act {
+    const args = ['move-address', balancer.name, ...(waits ? [] : ['--no-wait'])]
     const perform = async () => {
       const former = await this.#stage.untilActive()
       await this.#stage.ask(balancer, ...args)

@@ -7,7 +7,7 @@ import type { Machine } from '../../harness/machine-tier.ts'
 import { SCALE_APP } from '../../harness/programs.ts'
 import { WORKERS } from '../../harness/scale-app-terms.ts'
 import { ScaleTier } from '../../harness/scale-tier.ts'
-import { PATIENT_CHECK } from '../../harness/tier.ts'
+import { LONG_TIMEOUT_CHECK } from '../../harness/tier.ts'
 import { findObjections, lagWarning, startLoad } from '../../load/index.ts'
 import type { ScaleOptions } from '../options.ts'
 import { present, showProgress } from '../report.ts'
@@ -33,7 +33,7 @@ export async function runScale(options: ScaleOptions, signal: AbortSignal): Prom
   await using scope = new Scope()
   const { hosts, replicas, containers, hostsBalance, isQuick, rate, kinds } = options
   printMessage(introOf(options))
-  const pool = { check: isQuick ? PATIENT_CHECK : CHECK } // --quick has no freeze
+  const pool = { check: isQuick ? LONG_TIMEOUT_CHECK : CHECK } // --quick has no freeze
   const scale = { min: replicas, max: replicas, concurrency: WORKERS }
   const tier = scope.use(
     await ScaleTier.start({ hosts, scale, containers, hostsBalance, pool, webapp: SCALE_APP }),

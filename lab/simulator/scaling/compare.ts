@@ -20,9 +20,9 @@ export function compareScalers(run: SiteRun): Comparison[] {
     ...runSite(run, () => kubernetesScaler(run.application, hpa)),
   })
   const muster = { hpa: undefined, ...runSite(run, first => musterScaler(run.application, first)) }
-  const patient = withHpa({ ...HPA_DEFAULTS, downSeconds: 600 })
-  let equal = patient
+  const slowDown = withHpa({ ...HPA_DEFAULTS, downSeconds: 600 })
+  let equal = slowDown
   while (equal.meanReplicas < muster.meanReplicas && equal.hpa.target > TARGET_MIN)
     equal = withHpa({ ...equal.hpa, target: equal.hpa.target * TARGET_STEP })
-  return [muster, withHpa(HPA_DEFAULTS), ...new Set([patient, equal])]
+  return [muster, withHpa(HPA_DEFAULTS), ...new Set([slowDown, equal])]
 }

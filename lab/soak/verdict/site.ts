@@ -23,7 +23,7 @@ const POOLS = {
   web: { frontend: 8080, port: 3000, rate: 15 },
   blog: { frontend: 8081, port: 3001, rate: 1 },
 }
-const PATIENCE_MS = 4_000
+const CLIENT_TIMEOUT_MS = 4_000
 const ASK_MS_MAX = 2_000
 const RECOVERY_MS_MAX = 120_000
 
@@ -146,7 +146,13 @@ export class Site implements AsyncDisposable {
   #load(balancer: string, pool: string, url: string, rate: number): Load {
     const rates =
       rate > 1 ? { close: rate * 0.4, 'keep-alive': rate * 0.4, post: rate * 0.2 } : { close: 1 }
-    const config = { url, rates, serverHeader: 'x-backend-name', echo: true, timeoutMs: PATIENCE_MS }
+    const config = {
+      url,
+      rates,
+      serverHeader: 'x-backend-name',
+      echo: true,
+      timeoutMs: CLIENT_TIMEOUT_MS,
+    }
     return startLoad(config, {
       clock: systemClock,
       random: systemRandom,

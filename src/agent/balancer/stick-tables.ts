@@ -32,7 +32,7 @@ interface Partner {
 /** The pause before the next attempt to link. It doubles while the attempts fail. */
 const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
 /** After this time without a partner's entries, an alert says so, and nothing waits for them any longer. */
-const PATIENCE_MS = 10_000
+const GRACE_PERIOD_MS = 10_000
 
 /** Keeps a link to each other balancer while HAProxy has such tables. Of two balancers, the one with the lower name opens it. */
 export class StickTables {
@@ -73,7 +73,7 @@ export class StickTables {
   }
 
   #isOverdue({ behindSinceMs }: Partner): boolean {
-    return behindSinceMs !== undefined && this.#deps.clock.nowMs() - behindSinceMs >= PATIENCE_MS
+    return behindSinceMs !== undefined && this.#deps.clock.nowMs() - behindSinceMs >= GRACE_PERIOD_MS
   }
 
   #update(): void {

@@ -91,7 +91,7 @@ export async function shareAddresses(
   logChanges(sharing, node)
   components.add({
     api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
-    prepareToLeave: patience => sharing.handOver(patience),
+    prepareToLeave: graceOver => sharing.handOver(graceOver),
     async finishWork(signal) {
       const connections = await sharing.drain(signal)
       if (connections > 0) log.warn({ connections }, CONNECTIONS_BREAK)

@@ -28,7 +28,7 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
   )
   replaceOutliers(node, scope)
   components.add({
-    prepareToLeave: patience => scheduler.handOver(patience),
+    prepareToLeave: graceOver => scheduler.handOver(graceOver),
     stop: () => scheduler.stop(),
   })
   return scheduler

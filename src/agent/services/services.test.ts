@@ -22,7 +22,7 @@ import type { PeerQueries } from '../../cluster/peers/index.ts'
 // Real processes under a real supervisor; the cluster is one balancer that says how many requests
 // are left.
 
-const PATIENT = { timeout: 50_000, interval: 20 }
+const LONG_TIMEOUT = { timeout: 50_000, interval: 20 }
 
 /** A port of 127.0.0.1 that is always open, so that a service is ready as soon as it runs. */
 let openPort: number
@@ -127,7 +127,10 @@ async function host(
   const tags = new NodeTags({}, services, { log, supervisor: started, file: undefined })
   const parts = { ...deps, ...cluster(), supervisor: started, tags, journal }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
-  await vi.waitFor(() => expect([lines().length, unready()]).toEqual([services.length, []]), PATIENT)
+  await vi.waitFor(
+    () => expect([lines().length, unready()]).toEqual([services.length, []]),
+    LONG_TIMEOUT,
+  )
   const host = new HostServices({
     ...parts,
     overrides: { get: () => undefined },
@@ -146,11 +149,11 @@ test('when the agent stops, a drain in progress continues, and the replacement i
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'))
   left = 1
   services.change([service('w1', 'b')], {})
-  await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('stopping'), PATIENT)
+  await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('stopping'), LONG_TIMEOUT)
   let isOver = false
   const before = asked
   const stopped = services.stopAll({ drain: true, forceStop: NEVER }).then(() => (isOver = true))
-  await vi.waitFor(() => expect(asked).toBeGreaterThan(before + 1), PATIENT)
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(before + 1), LONG_TIMEOUT)
   expect([isOver, stateOf(supervised, 'w1'), lines()]).toEqual([false, 'stopping', ['w1 a starts']])
   left = 0
   await stopped
@@ -165,7 +168,7 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
   left = 1
   const stopped = services.stopAll({ drain: true, forceStop: NEVER, drainMsMax: 20_000 })
   const progress = /^waiting at most 1?\ds for 1 open request on lb; to stop now, press Ctrl-C again/
-  await vi.waitFor(() => expect(logged).toContainEqual(expect.stringMatching(progress)), PATIENT)
+  await vi.waitFor(() => expect(logged).toContainEqual(expect.stringMatching(progress)), LONG_TIMEOUT)
   left = 0
   await stopped
 })
@@ -173,7 +176,7 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
 test('a canary that a balancer has ejected has failed, although no errors are counted', async () => {
   const { host: services } = await host(service('w1', 'a'))
   services.restart('w1', { part: 'canary' })
-  await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), PATIENT)
+  await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), LONG_TIMEOUT)
   isEjected = true
   expect(await services.rollout('w1')).toMatchObject({
     state: 'failed',
@@ -185,11 +188,11 @@ test('a second stop waits for the first one, and kills the services only on requ
   const { host: services, supervisor: supervised } = await host(service('w1', 'a'))
   left = 1
   const leaving = services.stopAll({ drain: true, forceStop: NEVER })
-  await vi.waitFor(() => expect(asked).toBeGreaterThan(0), PATIENT)
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(0), LONG_TIMEOUT)
   const forceStop = new AbortController()
   const ending = services.stopAll({ drain: true, forceStop: forceStop.signal })
   const before = asked
-  await vi.waitFor(() => expect(asked).toBeGreaterThan(before + 1), PATIENT)
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(before + 1), LONG_TIMEOUT)
   expect(stateOf(supervised, 'w1')).toBe('stopping')
   forceStop.abort()
   await Promise.all([leaving, ending])
@@ -206,7 +209,7 @@ test('old services keep running with an alert if a replacement fails, until the 
   const other = supervised.services().find(({ name }) => name === 'w2')?.pid
   services.change([broken('w1'), broken('w2')], {})
   const isQuarantined = (name: string) => expect(stateOf(supervised, name)).toBe('quarantined')
-  await vi.waitFor(() => isQuarantined('w1'), PATIENT)
+  await vi.waitFor(() => isQuarantined('w1'), LONG_TIMEOUT)
   const alert = {
     code: 'change-waits',
     outdated: ['w2'],
@@ -216,18 +219,18 @@ test('old services keep running with an alert if a replacement fails, until the 
   expect(logged).toContain('new services are not ready; the old ones keep running until they are')
 
   services.change([broken('w1'), service('w2', 'b'), service('w3', 'b', { port: 3003 })], {})
-  await vi.waitFor(() => expect(stateOf(supervised, 'w3')).toBe('ready'), PATIENT)
-  await vi.waitFor(() => expect(services.alerts()).toEqual([alert]), PATIENT)
+  await vi.waitFor(() => expect(stateOf(supervised, 'w3')).toBe('ready'), LONG_TIMEOUT)
+  await vi.waitFor(() => expect(services.alerts()).toEqual([alert]), LONG_TIMEOUT)
   expect(supervised.services().find(({ name }) => name === 'w2')).toMatchObject({
     pid: other,
     state: 'ready',
   })
 
   services.change([service('w1', 'c'), service('w2', 'c')], {})
-  await vi.waitFor(() => expect(lines()).toContain('w2 c starts'), PATIENT)
+  await vi.waitFor(() => expect(lines()).toContain('w2 c starts'), LONG_TIMEOUT)
   await vi.waitFor(
     () => expect(supervised.services().map(({ state }) => state)).toEqual(['ready', 'ready']),
-    PATIENT,
+    LONG_TIMEOUT,
   )
   const order = lines().filter(line => !line.startsWith('w3') && !line.endsWith(' a starts'))
   expect(order).toEqual(['w1 a ends', 'w1 c starts', 'w2 a ends', 'w2 c starts'])
@@ -245,19 +248,19 @@ test('a change continues when a replacement is ready after its second start', as
     { name: 'w1', state: 'ready', restarts: 1 },
     { name: 'w2', state: 'ready' },
   ]
-  await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), PATIENT)
-  await vi.waitFor(() => expect(supervised.services()).toMatchObject(both), PATIENT)
+  await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), LONG_TIMEOUT)
+  await vi.waitFor(() => expect(supervised.services()).toMatchObject(both), LONG_TIMEOUT)
 })
 
 test('an outdated service of an earlier agent is not replaced while a new service is not ready', async () => {
   const first = await host(service('w1', 'a'), service('w2', 'a'))
   await first.supervisor.detach()
   const { host: services, supervisor: supervised } = await host(broken('w1'), service('w2', 'b'))
-  await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('quarantined'), PATIENT)
-  await vi.waitFor(() => expect(services.alerts()).toHaveLength(1), PATIENT)
+  await vi.waitFor(() => expect(stateOf(supervised, 'w1')).toBe('quarantined'), LONG_TIMEOUT)
+  await vi.waitFor(() => expect(services.alerts()).toHaveLength(1), LONG_TIMEOUT)
   expect([stateOf(supervised, 'w2'), lines().includes('w2 a ends')]).toEqual(['ready', false])
   services.change([service('w1', 'b'), service('w2', 'b')], {})
-  await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), PATIENT)
+  await vi.waitFor(() => expect(lines()).toContain('w2 b starts'), LONG_TIMEOUT)
   expect(lines()).toEqual(expect.arrayContaining(['w1 b starts', 'w2 a ends']))
 })
 
@@ -267,7 +270,7 @@ test('a service that was deleted from the configuration is drained for its confi
   )
   left = 1
   services.change([], {})
-  await vi.waitFor(() => expect(supervised.services()).toEqual([]), PATIENT)
+  await vi.waitFor(() => expect(supervised.services()).toEqual([]), LONG_TIMEOUT)
   expect(logged).toContain('stopping the service although balancers still use it')
 })
 
@@ -278,7 +281,7 @@ test('a new drain time also applies to the running process, which is not restart
   left = 1
   services.change([service('w1', 'a', { stop: { drain: '60s' } })], {})
   services.change([], {})
-  await vi.waitFor(() => expect(asked).toBeGreaterThan(2), PATIENT) // after 0, 250 and 750 ms
+  await vi.waitFor(() => expect(asked).toBeGreaterThan(2), LONG_TIMEOUT) // after 0, 250 and 750 ms
   expect([stateOf(supervised, 'w1'), lines()]).toEqual(['stopping', ['w1 a starts']])
 })
 

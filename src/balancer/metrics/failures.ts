@@ -17,7 +17,7 @@ export interface Failure {
 }
 
 /** A client that leaves sooner has not given up. It has clicked on another link, for example. */
-const PATIENCE_MS = 1_000
+const GAVE_UP_MS_MIN = 1_000
 const PATH_LENGTH_MAX = 80
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
 /** Stands for a part of a path, or for all methods and paths that are too rare to be listed. */
@@ -88,7 +88,7 @@ export const FailureJson = z
 
 /** Tells whether the client has given up before any answer came. HAProxy logs 400 or no status for that. */
 export function isAbandoned({ ending, status, durationMs }: AccessRecord): boolean {
-  return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= PATIENCE_MS
+  return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }
 
 /** Tells whether a gRPC call has failed by the server's fault. HAProxy's counters take it for a good answer. */

@@ -1,6 +1,6 @@
 import { apiRequest, type DeployBegun, type DeployReport } from '../../cluster/api/index.ts'
 import { formatCount, messageOf, poll } from '../../base/tools/index.ts'
-import { isSilence, PATIENCE_MS } from '../../replicas/deploy/client.ts'
+import { isSilence, STALL_TIMEOUT_MS } from '../../replicas/deploy/client.ts'
 import { eventLines, followingText } from '../output/deploy-text.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
@@ -73,7 +73,7 @@ async function askUntilAnswered(
   const report = await poll(attempt, {
     firstPauseMs: RETRY_MS,
     pauseMs: RETRY_MS,
-    timeoutMs: PATIENCE_MS,
+    timeoutMs: STALL_TIMEOUT_MS,
     signal,
   })
   if (report === undefined) throw silence

@@ -42,7 +42,7 @@ export function askThrough(socket: string, node: string | undefined): Target['as
 }
 
 /** Maximum time without an answer of an agent, or in one of the states in `WAITING`. */
-export const PATIENCE_MS = 60_000
+export const STALL_TIMEOUT_MS = 60_000
 const ROLLOUT_POLL_MS = 500
 const RELEASE_POLL_MS = 250
 
@@ -65,12 +65,12 @@ export async function waitForRollout(
 ): Promise<RolloutOutcome> {
   const { clock } = target
   let last = ''
-  let patientUntilMs = clock.nowMs() + PATIENCE_MS
+  let deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
   for (;;) {
     const report = await rolloutOrSilence(target, signal)
-    if (!WAITING.includes(report.why.code)) patientUntilMs = clock.nowMs() + PATIENCE_MS
+    if (!WAITING.includes(report.why.code)) deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
     if (signal.aborted || report.state !== 'running') return report
-    if (clock.nowMs() > patientUntilMs) return { ...report, state: 'stuck' }
+    if (clock.nowMs() > deadlineMs) return { ...report, state: 'stuck' }
     if (report.sentence !== last) onProgress(report.sentence)
     last = report.sentence
     await sleep(clock, ROLLOUT_POLL_MS, signal).catch(() => undefined)
@@ -129,7 +129,7 @@ async function followRelease(
 ): Promise<ReleaseReport> {
   let after = 0
   let isStopped = false
-  let patientUntilMs = clock.nowMs() + PATIENCE_MS
+  let deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
   for (; ; await sleep(clock, RELEASE_POLL_MS, signal)) {
     try {
       if (interrupt.aborted && !isStopped) {
@@ -143,9 +143,9 @@ async function followRelease(
         onEvent({ code: 'release-output', missing: count - after - lines.length, lines })
       if (report.state !== 'running') return report
       after = count
-      patientUntilMs = clock.nowMs() + PATIENCE_MS
+      deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
     } catch (failure) {
-      if (!isSilence(failure) || clock.nowMs() > patientUntilMs) throw failure
+      if (!isSilence(failure) || clock.nowMs() > deadlineMs) throw failure
     }
   }
 }

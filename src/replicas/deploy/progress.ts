@@ -17,7 +17,7 @@ interface ProgressDeps {
 
 const REPORT_EVERY_MS = 1_000
 /** The longest wait for balancers. One that misses it is not waited for until it answers again. */
-const PATIENCE_MS = 500
+const SEND_TIMEOUT_MS = 500
 const NAMES_MAX = 3
 const PROBLEM_CHARACTERS_MAX = 200
 
@@ -47,7 +47,7 @@ export class ProgressReporter implements Disposable {
         const isLate = this.#late.has(node)
         this.#late.add(node)
         const sending = this.#send(node)
-        if (!isLate) await Promise.race([sending, this.#pause(PATIENCE_MS)])
+        if (!isLate) await Promise.race([sending, this.#pause(SEND_TIMEOUT_MS)])
       }),
     )
   }

@@ -8,7 +8,7 @@ import {
   type RolloutOutcome,
 } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
-import { isSilence, PATIENCE_MS, runRelease, type Target, waitForRollout } from './client.ts'
+import { isSilence, STALL_TIMEOUT_MS, runRelease, type Target, waitForRollout } from './client.ts'
 import { type HostLoss, type Hosts, watchForLoss } from './hosts.ts'
 import { type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
@@ -134,7 +134,7 @@ export class DeployRun {
         await this.#tell([receiver], 'move')
       else if (!isChanging) return
       if (last === undefined || last.receiver !== receiver) last = { receiver, atMs: clock.nowMs() }
-      this.#evensOut = clock.nowMs() < last.atMs + PATIENCE_MS
+      this.#evensOut = clock.nowMs() < last.atMs + STALL_TIMEOUT_MS
       await sleep(clock, SPREAD_POLL_MS, this.#signal).catch(() => undefined)
     }
   }
@@ -211,7 +211,7 @@ export class DeployRun {
     const { service, user } = record.state
     const request = { service, user, part, deploy: loss && this.#number }
     const signal = AbortSignal.any([agentStop, loss?.signal ?? agentStop])
-    const untilMs = clock.nowMs() + PATIENCE_MS
+    const untilMs = clock.nowMs() + STALL_TIMEOUT_MS
     for (let tries = 0; ; tries++) {
       signal.throwIfAborted()
       try {

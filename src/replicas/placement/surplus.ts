@@ -63,9 +63,9 @@ export class Surplus {
 /** Returns the replicas that are certain, less the highest number that any host believes in. */
 function confirmedSurplus({ hosts, self, desired, liveness, pass }: View, round: Round): number {
   const others = hosts.filter(host => host !== self)
-  const isPatienceOver = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
+  const hasTimedOut = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
   const certain = sumOf(others, ({ name, local }) => {
-    const answer = round.answers.get(name) ?? (isPatienceOver ? local : undefined)
+    const answer = round.answers.get(name) ?? (hasTimedOut ? local : undefined)
     if (answer === undefined || leaveRankOf(answer) > leaveRankOf(self.local)) return 0
     // A host that is back from a split answers before its servers get traffic again.
     return liveness.isDown(name)

@@ -26,7 +26,7 @@ import {
 
 /** The tests that both runtimes must pass, on real processes and a real Docker engine. */
 const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }
-const PATIENT = { timeout: 50_000, interval: 10 }
+const LONG_TIMEOUT = { timeout: 50_000, interval: 10 }
 const NEVER = new AbortController().signal
 /** More requests than a start sends. */
 const REQUESTS = 13
@@ -93,7 +93,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const spec = specFor('echo one; echo two >&2; exit 7')
     const { runtime, lines, reasons } = agentFor(spec)
     await runtime.start(spec, NEVER)
-    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 7 }]), PATIENT)
+    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 7 }]), LONG_TIMEOUT)
     expect(lines.sort()).toEqual(['one', 'two'])
   })
 
@@ -101,9 +101,12 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const spec = specFor('echo up; sleep 60')
     const { runtime, lines, reasons } = agentFor(spec)
     await runtime.start(spec, NEVER)
-    await vi.waitFor(() => expect(lines).toEqual(['up']), PATIENT)
+    await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
     expect(runtime.signal('SIGKILL', 'all')).toBe(true)
-    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]), PATIENT)
+    await vi.waitFor(
+      () => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]),
+      LONG_TIMEOUT,
+    )
     expect(runtime.signal('SIGTERM', 'main')).toBe(false)
   })
 
@@ -111,9 +114,9 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const spec = specFor('trap "echo bye; exit 3" TERM; echo up; while :; do sleep 0.05; done')
     const { runtime, lines, reasons } = agentFor(spec)
     await runtime.start(spec, NEVER)
-    await vi.waitFor(() => expect(lines).toEqual(['up']), PATIENT)
+    await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
     runtime.signal('SIGTERM', 'main')
-    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 3 }]), PATIENT)
+    await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 3 }]), LONG_TIMEOUT)
     expect(lines).toEqual(['up', 'bye'])
   })
 
@@ -124,14 +127,14 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const first = agentFor(spec)
     const started = await first.runtime.start(spec, NEVER)
     first.runtime.saveRecord({ wasReady: true, mustRestart: false })
-    await vi.waitFor(() => expect(first.lines.length).toBeGreaterThan(5), PATIENT)
+    await vi.waitFor(() => expect(first.lines.length).toBeGreaterThan(5), LONG_TIMEOUT)
     await first.runtime.release({ remove: false })
     const next = agentFor(spec)
     const found = await next.runtime.find()
     expect(found).toMatchObject({ wasReady: true, outdatedSpec: undefined })
     expect(found?.instance).toEqual(started)
     next.runtime.signal('SIGTERM', 'main')
-    await vi.waitFor(() => expect(next.reasons).toHaveLength(1), PATIENT)
+    await vi.waitFor(() => expect(next.reasons).toHaveLength(1), LONG_TIMEOUT)
     const lines = Array.from({ length: 200 }, (_, index) => String(index + 1))
     expect([...first.lines, ...next.lines]).toEqual(lines)
   })
@@ -152,7 +155,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     await first.runtime.start(spec, NEVER)
     await first.runtime.release({ remove: false })
     const next = agentFor(spec)
-    await vi.waitFor(async () => expect(await next.runtime.find()).toBeUndefined(), PATIENT)
+    await vi.waitFor(async () => expect(await next.runtime.find()).toBeUndefined(), LONG_TIMEOUT)
     await next.runtime.release({ remove: true })
     expect(readdirSync(directory).sort()).toEqual(['web.log', 'web.log.times'])
   })
@@ -161,7 +164,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const spec = { ...specFor(''), command: ['/no/such/program'] }
     const { runtime, lines, reasons } = agentFor(spec)
     const error = await runtime.start(spec, NEVER).then(() => undefined, messageOf)
-    await vi.waitFor(() => expect(error ?? reasons[0]).toBeDefined(), PATIENT)
+    await vi.waitFor(() => expect(error ?? reasons[0]).toBeDefined(), LONG_TIMEOUT)
     expect(error ?? lines.join()).toMatch(/\/no\/such\/program|pid1: No such file/) // Podman has no path
   })
 })
@@ -170,9 +173,12 @@ test('a container that somebody restarts counts as ended, because it can have an
   const spec = KINDS.container('echo up; sleep 60')
   const { runtime, lines, reasons } = agentFor(spec)
   const { id } = await runtime.start(spec, NEVER)
-  await vi.waitFor(() => expect(lines).toEqual(['up']), PATIENT)
+  await vi.waitFor(() => expect(lines).toEqual(['up']), LONG_TIMEOUT)
   docker.docker(`restart -t 0 ${id}`)
-  await vi.waitFor(() => expect([reasons.length, docker.docker('ps -aq')]).toEqual([1, '']), PATIENT)
+  await vi.waitFor(
+    () => expect([reasons.length, docker.docker('ps -aq')]).toEqual([1, '']),
+    LONG_TIMEOUT,
+  )
 })
 
 test('a health check that hangs ends at its time limit, so that the next one can succeed', async () => {
@@ -241,8 +247,8 @@ test('a container can be killed while the engine does not answer, so that the ag
   const { pid } = await runtime.start(spec, NEVER)
   way.break()
   runtime.signal('SIGKILL', 'all')
-  await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]), PATIENT)
-  await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), PATIENT)
+  await vi.waitFor(() => expect(reasons).toEqual([{ code: 'killed', signal: 'SIGKILL' }]), LONG_TIMEOUT)
+  await vi.waitFor(() => expect(identify(pid)).toBeUndefined(), LONG_TIMEOUT)
 })
 
 test('the next agent goes on, whichever request to the engine was the last one of a killed agent', async () => {
@@ -253,15 +259,15 @@ test('the next agent goes on, whichever request to the engine was the last one o
     const { path, isBroken } = await breakingSocket(own, lastRequest)
     const killed = agentFor(spec, own, path)
     void killed.runtime.start(spec, NEVER).catch(() => undefined)
-    await vi.waitFor(() => expect(isBroken() || killed.lines.length > 0).toBe(true), PATIENT)
+    await vi.waitFor(() => expect(isBroken() || killed.lines.length > 0).toBe(true), LONG_TIMEOUT)
     const next = agentFor(spec, own)
     if ((await next.runtime.find()) === undefined) await next.runtime.start(spec, NEVER)
-    await vi.waitFor(() => expect([...killed.lines, ...next.lines]).toContain('up'), PATIENT)
+    await vi.waitFor(() => expect([...killed.lines, ...next.lines]).toContain('up'), LONG_TIMEOUT)
     // One that was created and never started can be left. The next start removes it.
     const running = () => docker.docker(`ps -q --filter label=muster.agent=${own}`)
     expect(running().split('\n')).toHaveLength(1)
     next.runtime.signal('SIGKILL', 'all')
-    await vi.waitFor(() => expect([next.reasons.length, running()]).toEqual([1, '']), PATIENT)
+    await vi.waitFor(() => expect([next.reasons.length, running()]).toEqual([1, '']), LONG_TIMEOUT)
     return isBroken()
   }
   const areBroken = await Promise.all(Array.from({ length: REQUESTS }, (_, index) => test(index)))

@@ -10,7 +10,7 @@ import { Loopback } from '../../../lab/harness/namespaces.ts'
 import { WEBAPP } from '../../../lab/harness/programs.ts'
 import {
   loadOn,
-  PATIENT_CHECK,
+  LONG_TIMEOUT_CHECK,
   Tier,
   type TierAgent,
   untilReady,
@@ -62,7 +62,7 @@ test(
 
 async function replaceOnlyContainer(hold: object): Promise<void> {
   await using tier = await Tier.open()
-  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: PATIENT_CHECK, hold } } })
+  const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, hold } } })
   const web = hostOf(tier, { ready: {}, healthcheck: { test: 'nc 127.0.0.1 3000 -e sleep 0' } })
   await untilReady(balancer, ['web-2'])
   await using load = loadOn(tier, { rates: { post: 50 }, timeoutMs: 40_000 })
@@ -91,7 +91,7 @@ test('containers are replaced 20 times without losing a request', { tags: ['long
 
 async function replaceContainers(times: number): Promise<void> {
   await using tier = await Tier.open(await hosts())
-  const balancer = tier.balancer({}, {}, PATIENT_CHECK)
+  const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
   const web = hostOf(tier, { replicas: 2 })
   const untilServers = (count: number) =>
     eventually(

@@ -5,7 +5,7 @@ import { createServer, type IncomingMessage, request, type Server } from 'node:h
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { PATIENT_CHECK, type TierAgent } from '../../../lab/harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, type TierAgent } from '../../../lab/harness/tier.ts'
 import { eventually } from '../../../lab/harness/wait.ts'
 
 const POOLS = {
@@ -66,7 +66,11 @@ export class StickySite implements Disposable {
       pool,
       mode: pool === 'tcp' ? 'tcp' : 'http',
     })
-    const settings = (pool: StickyPool) => ({ ...POOLS[pool], check: PATIENT_CHECK, from: { file } })
+    const settings = (pool: StickyPool) => ({
+      ...POOLS[pool],
+      check: LONG_TIMEOUT_CHECK,
+      from: { file },
+    })
     return {
       stats: false,
       frontends: Object.fromEntries(this.pools.map(pool => [`to-${pool}`, frontend(pool)])),

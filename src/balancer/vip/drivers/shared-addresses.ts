@@ -210,15 +210,15 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
 
   /**
    * Gives all addresses to other balancers, if there are any. Takes none from now on, unless it is the last one.
-   * @param patience aborted when any successor will do, also one that lacks servers
+   * @param graceOver aborted when any successor will do, also one that lacks servers
    */
-  async handOver(patience: AbortSignal): Promise<void> {
+  async handOver(graceOver: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     const isDone = () =>
       [...this.#addresses.values()].every(({ election }) => !election.isHandingOver(clock.nowMs()))
     this.#balancer.leave()
     this.wake()
-    await this.#waitUntil(isDone, Infinity, patience)
+    await this.#waitUntil(isDone, Infinity, graceOver)
     this.#balancer.hurry()
     this.wake()
     await this.#waitUntil(isDone)
