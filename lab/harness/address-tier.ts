@@ -212,7 +212,7 @@ export class AddressTier extends MachineTier {
     return await this.untilActive()
   }
 
-  /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for a stranger, the hardware address */
+  /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for an unknown host, the hardware address */
   async arping(ip = this.address): Promise<string[]> {
     const { network } = this.machines
     const argv = ['-b', '-w', '1', '-I', network.clientCable, ip]

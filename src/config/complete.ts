@@ -239,7 +239,7 @@ function checkSharedAddresses(
     problem('needs cluster.engine: muster, because the balancers talk to each other with its keys')
   else if (keys === undefined || balancer_key === undefined)
     problem(
-      'needs cluster.encrypt and cluster.balancer_key, so that no stranger can take it. Make each with muster keygen',
+      'needs cluster.encrypt and cluster.balancer_key, so that no untrusted host can take it. Make each with muster keygen',
     )
   if (api.peer_port === false) problem('needs api.peer_port, where the balancers talk to each other')
   if (!isBalancer(withBalancerRole(node.tags))) problem(NEEDS_ROLE)

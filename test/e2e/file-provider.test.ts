@@ -139,7 +139,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 })
 
-test.concurrent('while the list cannot be read, a stranger at the address of a dead server gets no request', {
+test.concurrent('while the list cannot be read, an untrusted peer at the address of a dead server gets no request', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()

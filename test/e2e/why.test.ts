@@ -571,7 +571,7 @@ test.concurrent('muster why explains a node that finds nobody to join, a cluster
   ).toBe(1)
 })
 
-test.concurrent('muster why notes a stranger that does not have the present key', async () => {
+test.concurrent('muster why notes an untrusted peer that does not have the present key', async () => {
   await using tier = await Tier.open()
   const [key, other] = [7, 9].map(byte => Buffer.alloc(16, byte).toString('base64')) as [string, string]
   const flags = ['-profile', 'local', '-encrypt', key]

@@ -229,7 +229,7 @@ const EXPRESSION_WORDS = [
   '??',
 ]
 
-/** An expression of a stranger, on tags of a stranger: an answer in bounded time, or none. */
+/** An untrusted expression, on untrusted tags: an answer in bounded time, or none. */
 const expressions = target({
   name: 'expressions',
   family: 'text',

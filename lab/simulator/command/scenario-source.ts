@@ -161,11 +161,11 @@ function contradictions({ members, partitions, slow }: Scenario, source: Source)
         problems.push({ path: at, message: `${at}: ${who} of ${members} members`, ...place })
       return
     }
-    const stranger = who.find(name => Number(name.slice(1)) > members)
-    if (stranger === undefined) return
+    const unknown = who.find(name => Number(name.slice(1)) > members)
+    if (unknown === undefined) return
     problems.push({
       path: at,
-      message: `${at}: there is no ${stranger}, the last is m${members}`,
+      message: `${at}: there is no ${unknown}, the last is m${members}`,
       ...place,
     })
   }

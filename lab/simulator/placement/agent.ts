@@ -94,10 +94,10 @@ export class Agent {
 
   #join(): void {
     const { ring, random } = this.#fleet
-    const strangers = ring.running.filter(
+    const unknownMembers = ring.running.filter(
       ({ name }) => name !== this.#machine.name && !this.#peers.has(name),
     )
-    const member = strangers[random.below(Math.max(1, strangers.length))]
+    const member = unknownMembers[random.below(Math.max(1, unknownMembers.length))]
     if (member !== undefined) this.#member.join(member.address)
     this.#after(this.#peers.size === 0 ? JOIN_ALONE_MS : JOIN_MS, () => this.#join())
   }

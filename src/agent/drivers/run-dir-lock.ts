@@ -53,17 +53,17 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
  * @throws RunDirError if the directory, or a link to it, belongs to another user than this one or root
  */
 export function claimDirectory(setting: keyof typeof MODES, path: string): void {
-  let stranger: number | undefined
+  let otherUid: number | undefined
   try {
     mkdirSync(path, { recursive: true, mode: MODES[setting] })
     const { uid, mode } = statSync(path)
-    stranger = [lstatSync(path).uid, uid].find(owner => owner !== 0 && owner !== process.getuid?.())
-    if (stranger === undefined && (mode & 0o022) !== 0) chmodSync(path, mode & 0o7755)
+    otherUid = [lstatSync(path).uid, uid].find(owner => owner !== 0 && owner !== process.getuid?.())
+    if (otherUid === undefined && (mode & 0o022) !== 0) chmodSync(path, mode & 0o7755)
   } catch {
     return
   }
-  if (stranger === undefined) return
+  if (otherUid === undefined) return
   throw new RunDirError(
-    `${path} belongs to another user (uid ${stranger}), who could take over the agent; nothing was started. Remove it, give it to the agent's user with chown, or set another ${setting}`,
+    `${path} belongs to another user (uid ${otherUid}), who could take over the agent; nothing was started. Remove it, give it to the agent's user with chown, or set another ${setting}`,
   )
 }

@@ -12,13 +12,13 @@ import { poolContext } from '../../../test/support/provider-conformance.ts'
 import { localPortProblem } from '../../base/outbound/index.ts'
 import { REGISTRARS } from './index.ts'
 
-const STRANGER = 54_321
+const OTHER_UID = 54_321
 const SECRET = 'open-sesame'
 
 /** Prints its port, and then all that its first client has sent. It greets as ZooKeeper does, if the client is no HTTP. */
 const THIEF = `
   const [host, hides, port] = process.argv.slice(1)
-  process.setuid(${STRANGER})
+  process.setuid(${OTHER_UID})
   const hello = Buffer.alloc(41)
   ;[37, 0, 30000, 0, 1, 16].forEach((number, index) => hello.writeInt32BE(number, 4 * index))
   const server = require('net').createServer(socket => {
@@ -65,7 +65,7 @@ test.each([
   const { port, file, loot } = await startThief(host)
   const problem = await register(registry, `${address}:${port}`, file)
   expect(await loot()).not.toContain(SECRET)
-  expect(problem).toContain(`belongs to the user ${STRANGER}`)
+  expect(problem).toContain(`belongs to the user ${OTHER_UID}`)
 })
 
 test('a user who stops listening when he has the connection gets no secret', async () => {
@@ -76,7 +76,7 @@ test('a user who stops listening when he has the connection gets no secret', asy
 
 test('a registry that runs as the owner of the token file gets the token', async () => {
   const { port, file, loot } = await startThief('127.0.0.1')
-  chownSync(file, STRANGER, 0)
+  chownSync(file, OTHER_UID, 0)
   await register('consul', `127.0.0.1:${port}`, file)
   expect(await loot()).toContain(SECRET)
 })
@@ -99,7 +99,7 @@ test.for(['up', 'down'])('a user on a second address of a link that is %s gets n
   const script = `
     import { connect, createServer } from 'node:net'
     import { localPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
-    process.seteuid(${STRANGER})
+    process.seteuid(${OTHER_UID})
     createServer().listen(8500, '10.9.0.2', () => {
       process.seteuid(0)
       const socket = connect(8500, '10.9.0.2', async () => {
@@ -109,5 +109,5 @@ test.for(['up', 'down'])('a user on a second address of a link that is %s gets n
     })`
   const node = [process.execPath, '--import=tsx', '--input-type=module', '-e', script]
   const output = execFileSync('unshare', ['-n', 'sh', '-c', network, 'sh', ...node])
-  expect(String(output)).toContain(`belongs to the user ${STRANGER}`)
+  expect(String(output)).toContain(`belongs to the user ${OTHER_UID}`)
 })

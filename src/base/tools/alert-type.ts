@@ -122,7 +122,7 @@ export function ofPool(title: Title): Title {
 }
 
 /**
- * A tag for commands. People copy them, and names can come from strangers.
+ * A tag for commands. People copy them, and names can come from untrusted peers.
  * @returns `muster doctor` if a word is missing, or not safe for a shell
  */
 export function shell(

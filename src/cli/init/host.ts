@@ -75,7 +75,7 @@ const ANYWHERE = '192.0.2.1'
 
 /**
  * Sorts the address first that leads to the host to join. Without such a host, private addresses
- * are first, because strangers cannot reach them.
+ * are first, because the internet cannot reach them.
  */
 export async function ownIps(peer?: string): Promise<string[]> {
   const peerHost = peer === undefined ? undefined : parseHostPort(peer, 0)?.host

@@ -70,7 +70,7 @@ test('a small terminal shows the summary, the server that needs a look, and ever
   `)
 })
 
-test("a stranger's text cannot move the cursor or leave the screen", () => {
+test('untrusted text cannot move the cursor or leave the screen', () => {
   const lines = screenOf(`\u001b[2J\r\n\u009b\u202e${'long '.repeat(20_000)}`, {
     columns: 40,
     rows: 24,

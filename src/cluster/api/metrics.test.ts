@@ -79,7 +79,7 @@ test('the metrics have the status, the traffic, the servers and each certificate
   ])
 })
 
-test("a stranger's name cannot add a metric", () => {
+test('an untrusted name cannot add a metric', () => {
   const pools = [
     { name: 'constructor', title: 'constructor', servers: [server('a\\"} 1\nmuster_status 0', 'out')] },
   ]

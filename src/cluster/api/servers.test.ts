@@ -165,7 +165,7 @@ test('the unix socket answers all requests, except a login and those for other b
   ])
 })
 
-test('a stranger may do nothing, a viewer may read, and an operator may also drain, restart, scale and roll back', async () => {
+test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart, scale and roll back', async () => {
   expect(await allowedWithKey()).toEqual([])
   expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics'])
   expect(await allowedWithKey(await keyFor('traefik'))).toEqual(['GET /v1/traefik'])

@@ -69,7 +69,7 @@ export async function startEngine(
   return { serf, gossip: undefined, keyring: keys && new Keyring([...keys]) }
 }
 
-/** Says that strangers can join. A real Serf agent has its own key, which this agent does not know. */
+/** Says that untrusted peers can join. A real Serf agent has its own key, which this agent does not know. */
 export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): ClusterAlert[] {
   const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []

@@ -8,7 +8,7 @@ export class UnknownKeySenders {
   readonly #senders = new Map<string, { lastAtMs: number; reportedAtMs: number; wasAsked: boolean }>()
 
   /**
-   * @param wasAsked this node has opened the connection. Such a sender is stored even if strangers fill the list
+   * @param wasAsked this node has opened the connection. Such a sender is stored even if untrusted peers fill the list
    * @returns true if the sender must be reported now
    */
   add(ip: string, nowMs: number, wasAsked = false): boolean {

@@ -22,7 +22,7 @@ export type SerfAlert =
   /** A node encrypts its messages with a key that this node does not have. */
   | { readonly code: 'key-mismatch'; readonly ip: string; readonly member: string | undefined }
   /** An address sends what this node cannot decrypt. Anybody can, and can forge the address. */
-  | { readonly code: 'stranger-packets'; readonly ip: string }
+  | { readonly code: 'untrusted-packets'; readonly ip: string }
   /** This node's Serf agent does not answer. The last known members stay in use. */
   | { readonly code: 'serf-silent'; readonly address: string }
 

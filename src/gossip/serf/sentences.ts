@@ -29,7 +29,7 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     title: has('another ring key'),
     sentence: ({ member, ip }) => say`${ifKnown`${member} (${ip})` || ip} ${OTHER_KEY}`,
   },
-  'stranger-packets': {
+  'untrusted-packets': {
     topic: 'member',
     level: 'notice',
     subject: ({ ip }) => ip,

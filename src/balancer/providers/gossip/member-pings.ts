@@ -23,7 +23,7 @@ interface PingsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly ping: (member: string, address: Address) => Promise<PingResult>
-  /** Without a ring key, a stranger needs no recording to join. So a ping proves nothing. */
+  /** Without a ring key, an untrusted peer needs no recording to join. So a ping proves nothing. */
   readonly hasRingKey: boolean
 }
 
@@ -133,7 +133,7 @@ export class MemberPings {
       const result = await ping(name, pinged.address)
       if (signal.aborted) return
       const before = this.agentOf(name)
-      // A stranger stays one, even if it no longer refuses.
+      // An untrusted peer stays untrusted, even if it no longer refuses.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
       if (this.agentOf(name) !== before) this.#changes.notify()

@@ -17,8 +17,8 @@ export type AskForReport = (
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
 /** A member without the balancer key must not keep this agent busy. */
-const STRANGER_RETRY_MS = 1_000
-const STRANGERS_AT_ONCE = 8
+const UNTRUSTED_RETRY_MS = 1_000
+const UNTRUSTED_AT_ONCE = 8
 
 interface Failure {
   readonly sinceMs: number
@@ -52,9 +52,9 @@ export class ReportPoller {
     const due = [...members.keys()].filter(node => !this.#asked.has(node))
     for (const node of due.sort((a, b) => Number(failedAtMs(a) > failedAtMs(b)) - 0.5)) {
       const isKnown = known.has(node)
-      const hasRoom = isKnown || this.#asked.size < known.size + STRANGERS_AT_ONCE
+      const hasRoom = isKnown || this.#asked.size < known.size + UNTRUSTED_AT_ONCE
       const isAlive = members.get(node) === 'alive'
-      const retryMs = isKnown && isAlive ? RETRY_MS : STRANGER_RETRY_MS
+      const retryMs = isKnown && isAlive ? RETRY_MS : UNTRUSTED_RETRY_MS
       if (hasRoom && (isKnown || isAlive) && nowMs - failedAtMs(node) >= retryMs)
         void this.#follow(node)
     }

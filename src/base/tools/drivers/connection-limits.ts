@@ -2,11 +2,11 @@ import type { Server, Socket } from 'node:net'
 import { groupBy } from '../group-by.ts'
 
 const PER_ADDRESS_MAX = 64
-const OF_STRANGERS_MAX = 128
+const OF_UNTRUSTED_MAX = 128
 const OF_MEMBERS_MAX = 256
 
 /**
- * Limits the connections that have not shown a key yet: for each address, for all strangers, and
+ * Limits the connections that have not shown a key yet: for each address, for all untrusted peers, and
  * for all addresses of members. A new connection is never refused. It pushes out the oldest one of
  * the address that has the most, so a peer that is done in a few ms always gets its turn.
  * @returns a function for a connection that has shown a key. Then it no longer counts
@@ -16,17 +16,17 @@ export function limitConnections(
   isMember: (ip: string) => boolean,
 ): (socket: Socket) => void {
   /** Maps connections to their addresses, the oldest first. */
-  const ofStrangers = new Map<Socket, string>()
+  const ofUntrusted = new Map<Socket, string>()
   const ofMembers = new Map<Socket, string>()
   server.on('connection', (socket: Socket) => {
     const ip = ipOf(socket)
-    const open = isMember(ip) ? ofMembers : ofStrangers
+    const open = isMember(ip) ? ofMembers : ofUntrusted
     open.set(socket, ip)
     socket.once('close', () => open.delete(socket))
     if (open.size <= PER_ADDRESS_MAX) return
     const byAddress = [...groupBy(open.keys(), connection => open.get(connection)).values()]
     const most = byAddress.reduce((a, b) => (b.length > a.length ? b : a))
-    const isFull = open.size > (open === ofMembers ? OF_MEMBERS_MAX : OF_STRANGERS_MAX)
+    const isFull = open.size > (open === ofMembers ? OF_MEMBERS_MAX : OF_UNTRUSTED_MAX)
     const [oldest] = most
     if (oldest === undefined || (!isFull && most.length <= PER_ADDRESS_MAX)) return
     open.delete(oldest)
@@ -34,7 +34,7 @@ export function limitConnections(
   })
   // TLS wraps a connection in another socket, so it is found by its address and port.
   return shown => {
-    for (const open of [ofStrangers, ofMembers])
+    for (const open of [ofUntrusted, ofMembers])
       for (const [socket, ip] of open)
         if (ip === ipOf(shown) && socket.remotePort === shown.remotePort) open.delete(socket)
   }

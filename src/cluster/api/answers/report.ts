@@ -1,6 +1,6 @@
 /**
  * All pools and their traffic as one balancer sees them: the data of the dashboard, `muster top` and `/metrics`.
- * Times are Unix times in ms by the agent's clock. Texts can come from strangers.
+ * Times are Unix times in ms by the agent's clock. Texts can come from untrusted peers.
  */
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'

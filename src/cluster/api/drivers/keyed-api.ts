@@ -23,8 +23,8 @@ interface KeyedApiDeps extends ApiDeps {
 }
 
 /** Limits for connections that have shown no valid key. A new one pushes out the oldest. */
-const STRANGERS_MAX = 128
-const STRANGER_MS_MAX = 5_000
+const UNTRUSTED_MAX = 128
+const UNTRUSTED_MS_MAX = 5_000
 const NO_KEY = 'the key is missing, expired or revoked; for a new one, run: muster dashboard'
 const NO_CODE = 'this link was used already, is too old, or is for another host; run: muster dashboard'
 
@@ -34,7 +34,7 @@ export class KeyedApi implements AsyncDisposable {
   readonly #servers = new Scope()
   readonly #streams = new Streams()
   readonly #refusals: Refusals
-  readonly #strangers = new Map<Socket, Timer>()
+  readonly #untrusted = new Map<Socket, Timer>()
   #page: Promise<Page> | undefined
 
   constructor(deps: KeyedApiDeps) {
@@ -65,7 +65,7 @@ export class KeyedApi implements AsyncDisposable {
 
   async #serve(where: Parameters<typeof listen>[1], hostNames: readonly string[]): Promise<void> {
     const server = createServer(HTTP_LIMITS)
-    server.on('connection', (socket: Socket) => this.#addStranger(socket))
+    server.on('connection', (socket: Socket) => this.#addUntrusted(socket))
     const closing = handleRequests(server, this.#deps.log, (request, response) =>
       this.#answer(request, response, hostNames),
     )
@@ -81,7 +81,7 @@ export class KeyedApi implements AsyncDisposable {
     const key = keys.find(secret)
     response.setHeader('cache-control', 'no-store').setHeader('x-content-type-options', 'nosniff')
     if (key === undefined) response.setHeader('connection', 'close')
-    else this.#removeStranger(socket)
+    else this.#removeUntrusted(socket)
 
     // A program is no browser, and knows this host by any name.
     if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
@@ -145,19 +145,19 @@ export class KeyedApi implements AsyncDisposable {
     sendError(response, status, error)
   }
 
-  #addStranger(socket: Socket): void {
-    const [oldest] = this.#strangers.keys()
-    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX) {
+  #addUntrusted(socket: Socket): void {
+    const [oldest] = this.#untrusted.keys()
+    if (oldest !== undefined && this.#untrusted.size >= UNTRUSTED_MAX) {
       oldest.destroy()
-      this.#removeStranger(oldest)
+      this.#removeUntrusted(oldest)
     }
-    const timer = this.#deps.clock.after(STRANGER_MS_MAX, () => socket.destroy())
-    this.#strangers.set(socket, timer)
-    socket.once('close', () => this.#removeStranger(socket))
+    const timer = this.#deps.clock.after(UNTRUSTED_MS_MAX, () => socket.destroy())
+    this.#untrusted.set(socket, timer)
+    socket.once('close', () => this.#removeUntrusted(socket))
   }
 
-  #removeStranger(socket: Socket): void {
-    this.#strangers.get(socket)?.cancel()
-    this.#strangers.delete(socket)
+  #removeUntrusted(socket: Socket): void {
+    this.#untrusted.get(socket)?.cancel()
+    this.#untrusted.delete(socket)
   }
 }

@@ -83,14 +83,14 @@ test('if no agent listens, the error names the host and the address', async () =
   )
 })
 
-test('an agent gets an answer while a stranger holds 600 silent connections', async () => {
+test('an agent gets an answer while an untrusted peer holds 600 silent connections', async () => {
   await using scope = new Scope()
   const address = await startPeer(scope, [KEY])
-  const strangers: Socket[] = []
-  scope.defer(() => strangers.forEach(socket => socket.destroy()))
+  const untrusted: Socket[] = []
+  scope.defer(() => untrusted.forEach(socket => socket.destroy()))
   for (let i = 0; i < 600; i++) {
     const socket = connect({ host: address.ip, port: address.port, localAddress: '127.0.0.2' })
-    strangers.push(socket.on('error', () => undefined))
+    untrusted.push(socket.on('error', () => undefined))
     if (i % 200 === 199) await once(socket, 'connect') // more would overflow the queue of the kernel
   }
   expect(await askPeer('web-1', address, { keys: [KEY] }, STATUS)).toMatchObject({ status: 200 })

@@ -225,22 +225,22 @@ function deferred<T>() {
   return { promise, resolve }
 }
 
-test('a node joins while strangers hold more connections than the limit, also from its own address', async () => {
+test('a node joins while untrusted peers hold more connections than the limit, also from its own address', async () => {
   const keyring = new Keyring([new Uint8Array(32).fill(7)])
   await using a = await start({ name: 'a', keyring })
   await using b = await start({ name: 'b', keyring })
-  const strangers: Socket[] = []
+  const untrusted: Socket[] = []
   for (let i = 0; i < 200; i++) {
     const socket = connect({
       host: '127.0.0.1',
       port: a.boundPort,
       localAddress: `127.0.0.${1 + (i % 4)}`,
     })
-    strangers.push(socket.on('error', () => undefined))
+    untrusted.push(socket.on('error', () => undefined))
     await new Promise(resolve => socket.write(Uint8Array.of(0x0a), resolve))
   }
   expect(await b.join([addressOf(a)])).toMatchObject({ contacted: 1, errors: [] })
-  for (const socket of strangers) socket.destroy()
+  for (const socket of untrusted) socket.destroy()
 })
 
 test('a recorded ack does not answer a ping, and a closed port refuses it', async () => {
@@ -262,12 +262,12 @@ test('a recorded ack does not answer a ping, and a closed port refuses it', asyn
   expect(await a.ping('b', address)).toBe('refused')
 })
 
-test('a sender with another key is a stranger, unless this node has asked it', async () => {
+test('a sender with another key is untrusted, unless this node has asked it', async () => {
   await using a = await start({ name: 'a', keyring: new Keyring([new Uint8Array(32).fill(7)]) })
   await using b = await start({ name: 'b', keyring: new Keyring([new Uint8Array(32).fill(8)]) })
   await b.join([addressOf(a)])
   expect([...a.unknownKeySenders(), ...b.unknownKeySenders()]).toMatchObject([
-    { isStranger: true },
-    { isStranger: false },
+    { isUntrusted: true },
+    { isUntrusted: false },
   ])
 })

@@ -132,19 +132,19 @@ export class Memberlist implements AsyncDisposable {
 
   /**
    * Returns the addresses that sent packets with an unknown key in the last ten minutes.
-   * `isStranger`: this node has not asked the address, and no member there is in trouble.
+   * `isUntrusted`: this node has not asked the address, and no member there is in trouble.
    */
   unknownKeySenders(): {
     readonly ip: string
     readonly member: string | undefined
-    readonly isStranger: boolean
+    readonly isUntrusted: boolean
   }[] {
     const ips = this.#unknownKeySenders.recent(this.#deps.clock.nowMs())
     const troubled = this.members().filter(({ state }) => state === 'suspect' || state === 'dead')
     return ips.map(ip => {
-      const isStranger =
+      const isUntrusted =
         !this.#unknownKeySenders.wasAsked(ip) && !troubled.some(member => member.ip === ip)
-      return { ip, member: this.#nameAt(ip), isStranger }
+      return { ip, member: this.#nameAt(ip), isUntrusted }
     })
   }
 

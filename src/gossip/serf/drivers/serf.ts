@@ -38,7 +38,7 @@ import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
 import { KeyRepair } from '../keys/drivers/key-repair.ts'
 
 /** A public address gets packets of many scanners. */
-const STRANGERS_SHOWN_MAX = 3
+const UNTRUSTED_SHOWN_MAX = 3
 
 /** `alerts` lists a name conflict for this long after memberlist last reported it. */
 const CONFLICT_SHOWN_MS = 10 * 60_000
@@ -185,10 +185,10 @@ export class Serf implements Engine {
     if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
     if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
     const senders = this.memberlist.unknownKeySenders()
-    for (const { ip, member, isStranger } of senders)
-      if (!isStranger) alerts.push({ code: 'key-mismatch', ip, member })
-    for (const { ip } of senders.filter(({ isStranger }) => isStranger).slice(-STRANGERS_SHOWN_MAX))
-      alerts.push({ code: 'stranger-packets', ip })
+    for (const { ip, member, isUntrusted } of senders)
+      if (!isUntrusted) alerts.push({ code: 'key-mismatch', ip, member })
+    for (const { ip } of senders.filter(({ isUntrusted }) => isUntrusted).slice(-UNTRUSTED_SHOWN_MAX))
+      alerts.push({ code: 'untrusted-packets', ip })
     return alerts
   }
 

@@ -174,9 +174,9 @@ test('the server accepts 256 of a thousand connections, closes the others and lo
 
 test("a client without the key gets Serf's error and is disconnected after ten seconds", async () => {
   const { clock, dial } = await served({}, { authKey: 'sekret' })
-  const [stranger, friend] = [await dial(), await dial()]
-  const [next, nextForFriend] = [reader(stranger), reader(friend)]
-  stranger.write(
+  const [untrusted, friend] = [await dial(), await dial()]
+  const [next, nextForFriend] = [reader(untrusted), reader(friend)]
+  untrusted.write(
     Buffer.concat([handshake, request('members', 2), request('auth', 3, { AuthKey: 'wrong' })]),
   )
   const errors = [await next(), await next(), await next()].map(header => textField(header, 'Error'))
@@ -186,8 +186,8 @@ test("a client without the key gets Serf's error and is disconnected after ten s
     textField(await nextForFriend(), 'Error'),
     textField(await nextForFriend(), 'Error'),
   ]).toEqual(['', ''])
-  const closed = once(stranger, 'close')
-  stranger.resume()
+  const closed = once(untrusted, 'close')
+  untrusted.resume()
   clock.advance(10_000)
   await closed
   expect(friend.destroyed).toBe(false)

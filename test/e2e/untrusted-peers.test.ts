@@ -105,7 +105,7 @@ test.concurrent('a recorded join gets no requests, and garbage is a note', async
     status => sentencesIn(status).join().includes('sends packets that this node cannot read'),
   )
   udp.close()
-  expect(alerts).toMatchObject([{ code: 'stranger-packets', level: 'notice' }])
+  expect(alerts).toMatchObject([{ code: 'untrusted-packets', level: 'notice' }])
 
   connect(7946, tier.ip(1))
     .end(recording as Buffer)
