@@ -15,7 +15,7 @@ export interface Demand {
   readonly requestsPerSecond: number
   readonly reason: DemandReason
   /** Empty if all is well. */
-  readonly troubles: readonly DemandTrouble[]
+  readonly alerts: readonly DemandAlert[]
 }
 
 /** Why `wanted` is what it is. */
@@ -38,7 +38,7 @@ export type DemandReason =
   | { readonly code: 'woken' }
 
 /** Requests *wait* in HAProxy's queue, or inside the servers. A wait counts when it has lasted for 10 s. */
-export type DemandTrouble =
+export type DemandAlert =
   /** Requests wait, and `max` replicas serve. */
   | 'at-max'
   /** Requests wait while the processors idle, and there is no `concurrency`. So the number does not rise. */

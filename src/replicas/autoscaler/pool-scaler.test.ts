@@ -73,13 +73,13 @@ test('the replicas of a silent host count like the others', () => {
 
 test('hosts count as busy only if each one with capacity is', () => {
   const busy = { ...USAGE, cpu: 0.4, cpuWait: 0.6 }
-  const troublesWith = (third: Partial<LocalReplicas>) => {
+  const alertsWith = (third: Partial<LocalReplicas>) => {
     const scaler = scalerOf([host('a'), host('b'), host('c', { serving: 0, ...third })])
     const hear = () => scaler.hearUsage(new Map(Object.entries({ a: busy, b: busy })))
-    return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.troubles
+    return run(scaler, 20, { arrived: 10, good: 10, inFlight: 50 }, hear)?.alerts
   }
-  expect(troublesWith({ capacity: 5 })).toEqual([])
-  expect(troublesWith({ capacity: 0 })).toEqual(['hosts-busy'])
+  expect(alertsWith({ capacity: 5 })).toEqual([])
+  expect(alertsWith({ capacity: 0 })).toEqual(['hosts-busy'])
 })
 
 test("a member's number is taken over once, so its echo does not keep the number up", () => {

@@ -96,7 +96,7 @@ class Site {
 function settled(kind: 'node' | 'workers', settings: Partial<RuleSettings> = {}): Site {
   const site = new Site(kind, settings)
   site.run(700)
-  expect(site.advice).toMatchObject({ wanted: 5, reason: { code: 'traffic' }, troubles: [] })
+  expect(site.advice).toMatchObject({ wanted: 5, reason: { code: 'traffic' }, alerts: [] })
   return site
 }
 
@@ -176,16 +176,16 @@ describe.each(['node', 'workers'] as const)('%s', kind => {
     expect(new Set(site.run(100))).toEqual(new Set([5]))
   })
 
-  test('a fixed number is at its maximum, so waiting requests are a trouble there, too', () => {
+  test('a fixed number is at its maximum, so waiting requests raise an alert there, too', () => {
     const site = Object.assign(new Site(kind, { min: 6, max: 6 }), { rate: 150 })
     site.run(60)
-    expect(site.advice).toMatchObject({ reason: { code: 'fixed' }, troubles: ['at-max'] })
+    expect(site.advice).toMatchObject({ reason: { code: 'fixed' }, alerts: ['at-max'] })
   })
 
-  test('being at max while requests wait is a trouble', () => {
+  test('being at max while requests wait raises an alert', () => {
     const site = Object.assign(settled(kind, { max: 6 }), { rate: 150 })
     site.run(60)
-    expect(site.advice).toMatchObject({ wanted: 6, reason: { code: 'max' }, troubles: ['at-max'] })
+    expect(site.advice).toMatchObject({ wanted: 6, reason: { code: 'max' }, alerts: ['at-max'] })
   })
 })
 
@@ -224,19 +224,19 @@ test('a full database gets no second doubling when new replicas take a moment to
 test('the advice says so when more replicas have not helped', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, answersMax: 60 } })
   site.run(120)
-  expect(site.advice).toMatchObject({ reason: { code: 'no-help' }, troubles: ['no-help'] })
+  expect(site.advice).toMatchObject({ reason: { code: 'no-help' }, alerts: ['no-help'] })
 })
 
 test('workers without concurrency are named while requests pile up, and a slow event loop is not', () => {
   const workers = Object.assign(new Site('workers', { concurrency: undefined }), { rate: 150 })
   workers.run(120)
-  expect(workers.advice.troubles).toEqual(['needs-concurrency'])
+  expect(workers.advice.alerts).toEqual(['needs-concurrency'])
   workers.rate = 20
   workers.run(60)
-  expect(workers.advice.troubles).toEqual([])
+  expect(workers.advice.alerts).toEqual([])
   const node = Object.assign(settled('node'), { rate: 40, database: { slowness: 10, answersMax: 1e9 } })
   node.run(120)
-  expect(node.advice.troubles).toEqual([])
+  expect(node.advice.alerts).toEqual([])
 })
 
 test('replicas on busy hosts spread to the other hosts, and stay there', () => {
@@ -253,7 +253,7 @@ test.each([50, 58, 62, 90])(
   rate => {
     const site = Object.assign(new Site('node', {}, 3), { rate, hosts: { count: 3, cores: 1 } })
     expect(highest(site.run(3_600))).toBeLessThanOrEqual(12)
-    if (rate > 60) expect(site.advice.troubles).toEqual(['hosts-busy'])
+    if (rate > 60) expect(site.advice.alerts).toEqual(['hosts-busy'])
   },
 )
 

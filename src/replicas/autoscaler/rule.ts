@@ -3,7 +3,7 @@
  * docs/decisions/0027 has the reasons.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import type { Demand, DemandReason, DemandTrouble } from './demand.ts'
+import type { Demand, DemandReason, DemandAlert } from './demand.ts'
 import { Peaks } from './peaks.ts'
 
 export interface RuleSettings {
@@ -137,10 +137,10 @@ export class ScalingRule {
     this.#wanted = Math.min(max, Math.max(min, inUse, rise, kept))
 
     this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
-    const troubles = this.#troubles(second, settings, isFull)
-    const reason = this.#reason(Math.max(need, inUse), settings, isOutage, troubles)
+    const alerts = this.#alerts(second, settings, isFull)
+    const reason = this.#reason(Math.max(need, inUse), settings, isOutage, alerts)
     const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
-    return { min, max, wanted: this.#wanted, ...figures, reason, troubles }
+    return { min, max, wanted: this.#wanted, ...figures, reason, alerts }
   }
 
   /** Hosts can run too many replicas for a moment. The number must not build on those. */
@@ -223,7 +223,7 @@ export class ScalingRule {
     return isCrowded && (isLimitKnown || (min < max && this.#pileStart !== undefined))
   }
 
-  #troubles(second: Second, settings: RuleSettings, isFull: boolean): DemandTrouble[] {
+  #alerts(second: Second, settings: RuleSettings, isFull: boolean): DemandAlert[] {
     const doWait = this.#waitSeconds >= WAIT_SECONDS
     const isIdle = meanOf(this.#samples, WAIT_SECONDS).idle === 1
     if (doWait && second.areHostsBusy === true) return ['hosts-busy']
@@ -237,12 +237,12 @@ export class ScalingRule {
     need: number,
     { min, max, downAfterMs, sleepAfterMs = 0 }: RuleSettings,
     isOutage: boolean,
-    troubles: readonly DemandTrouble[],
+    alerts: readonly DemandAlert[],
   ): DemandReason {
     if (min === max) return { code: 'fixed' }
     if (this.#wanted === 0) return { code: 'asleep' }
     if (isOutage) return { code: 'failing' }
-    if (troubles.includes('no-help')) return { code: 'no-help' }
+    if (alerts.includes('no-help')) return { code: 'no-help' }
     if (need > max) return { code: 'max' }
     if (this.#wanted <= Math.ceil(need)) return { code: 'traffic' }
     if (this.#wanted === min) return { code: 'min' }

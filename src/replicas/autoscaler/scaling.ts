@@ -182,14 +182,14 @@ export class Scaling {
     this.#deps.balancer.setStartingPools(starting.map(([pool]) => pool))
     const demands = this.demands()
     const json = JSON.stringify(
-      demands.map(({ pool, service, min, max, wanted, reason, troubles }) => [
+      demands.map(({ pool, service, min, max, wanted, reason, alerts }) => [
         pool,
         service,
         min,
         max,
         wanted,
         reason.code,
-        troubles,
+        alerts,
       ]),
     )
     if (json === this.#announcedJson) return

@@ -47,7 +47,7 @@ export const PoolDemand = z
         ]),
       }),
     ]),
-    troubles: z.array(z.enum(['at-max', 'needs-concurrency', 'no-help', 'hosts-busy'])),
+    alerts: z.array(z.enum(['at-max', 'needs-concurrency', 'no-help', 'hosts-busy'])),
   })
   .describe('How many replicas the traffic of a pool needs, and why.')
 

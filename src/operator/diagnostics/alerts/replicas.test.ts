@@ -32,7 +32,7 @@ const DEMAND: Demand = {
   ready: 5,
   requestsPerSecond: 140.2,
   reason: { code: 'traffic' },
-  troubles: [],
+  alerts: [],
 }
 
 interface Ring {
@@ -118,14 +118,14 @@ test.each<[Ring, string]>([
 })
 
 test.each<[string, Ring, string]>([
-  ['at-max', { demand: { troubles: ['at-max'] } }, 'requests wait. Raise services.web.scale.max'],
+  ['at-max', { demand: { alerts: ['at-max'] } }, 'requests wait. Raise services.web.scale.max'],
   [
     'needs-concurrency',
-    { demand: { troubles: ['needs-concurrency'] } },
+    { demand: { alerts: ['needs-concurrency'] } },
     'Add `concurrency: N` to services.web.scale',
   ],
-  ['replicas-no-help', { demand: { troubles: ['no-help'] } }, 'the number stays at 5'],
-  ['hosts-busy', { demand: { troubles: ['hosts-busy'] } }, 'Add a host'],
+  ['replicas-no-help', { demand: { alerts: ['no-help'] } }, 'the number stays at 5'],
+  ['hosts-busy', { demand: { alerts: ['hosts-busy'] } }, 'Add a host'],
   [
     'too-few-replicas',
     { a: without('full'), b: { serving: 0, ...without('no-memory') } },

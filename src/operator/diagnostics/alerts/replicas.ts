@@ -1,7 +1,7 @@
 /** Answers the questions about replicas that rules and sentences share. */
 import { sumOf } from '../../../base/tools/index.ts'
 import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
-import type { DemandTrouble, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
+import type { DemandAlert, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 
 /** True if replicas are missing, and no host can start one. A host that pulls its image has no unschedulable reason. */
@@ -25,9 +25,9 @@ export function hostsWith(
 }
 
 /** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
-export function hasTrouble({ replicas }: ReplicasCase, title: DemandTrouble): boolean {
+export function hasTrouble({ replicas }: ReplicasCase, title: DemandAlert): boolean {
   const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
-  return isUseful && replicas.demand?.troubles.includes(title) === true
+  return isUseful && replicas.demand?.alerts.includes(title) === true
 }
 
 export function isSetByHand(replicas: Replicas | undefined): boolean {
