@@ -14,7 +14,7 @@ import type { Engine } from '../../gossip/serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'
 
-/** This many balancers are asked. Each knows all addresses, but more than one is needed, because one may be dead, or share none. */
+/** The most balancers that are asked. Each knows all addresses, but one is not enough: it may be dead, or share no address. */
 const BALANCERS_ASKED_MAX = 4
 
 /**

@@ -218,7 +218,7 @@ export class BalancerDrains {
     }
   }
 
-  /** Replicas that other hosts will replace first do not count as lost. */
+  /** Finds a pool that a drain would leave below `min_servers`. Replicas that other hosts will replace first do not count as lost. */
   #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
     return this.#findPoolBelowMinimum(
       server =>
@@ -306,7 +306,7 @@ export class BalancerDrains {
     }
   }
 
-  /** Services name themselves by the address of their host. But HAProxy may reach those of this host on loopback. */
+  /** Translates a service's address to the one in HAProxy. Services name the address of their host, but HAProxy may reach those of this host on loopback. */
   #asInHaproxy<T extends Address>(request: T): T {
     const { name, ip } = this.#deps.serf.local()
     if (request.ip !== ip) return request
@@ -321,7 +321,7 @@ export class BalancerDrains {
     return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
   }
 
-  /** A server is unavailable as soon as its drain is stored, so that the next drain cannot leave too few servers. */
+  /** True if the server counts for `min_servers`. It stops counting as soon as its drain is stored, so that the next drain cannot leave too few servers. */
   #isAvailable(server: PoolServer): boolean {
     return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
   }
@@ -411,7 +411,7 @@ function reasonOf(record: DrainRecord) {
   return { code: 'drained', by: record.by, note: record.reason } as const
 }
 
-/** Without HAProxy's answer, assumes that new clients still reach the server. */
+/** Returns the use of a server when HAProxy does not answer. It assumes that new clients still reach the server. */
 function unknownUse(failure: unknown): ServerUse {
   if (!(failure instanceof MusterError)) throw failure
   return { sessions: 0, getsNewClients: true, hasStickyClients: false }

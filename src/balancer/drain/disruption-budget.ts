@@ -14,7 +14,7 @@ const ABSENCE_MS = 60_000
  * servers that want to stop, the second one waits until the first is back.
  */
 export class DisruptionBudget {
-  /** The time at which each server was allowed to stop, by pool and member. Times of the clock in ms. */
+  /** The clock time at which each server was allowed to stop, by pool and member. */
   readonly #grantedMs = new Map<string, ReadonlyMap<string, number>>()
 
   /**

@@ -25,7 +25,7 @@ export class DrainExpiry {
     this.#deps = deps
   }
 
-  /** Never rejects. @param hasServer tells whether a pool of this balancer has the server */
+  /** Ends the drains whose server has long been gone. Never rejects. @param hasServer tells whether a pool of this balancer has the server */
   async check(hasServer: (target: DrainTarget) => boolean): Promise<void> {
     const { clock, serf } = this.#deps
     const nowMs = clock.nowMs()
@@ -39,7 +39,7 @@ export class DrainExpiry {
     for (const drain of due) if (await this.#isGoneEverywhere(drain)) await this.#drains.delete(drain)
   }
 
-  /** The end of a drain counts in the whole ring. So a balancer that may be cut off, or has other pools, must not decide alone. */
+  /** True if the other balancers lack the server, too. The end of a drain counts in the whole ring, so a balancer that may be cut off, or has other pools, must not decide alone. */
   async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
     const { serf, peers } = this.#deps
     const self = serf.local().name

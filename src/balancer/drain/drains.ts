@@ -19,7 +19,7 @@ export interface DrainChange {
 }
 
 const oneLine = z.string().regex(/^\P{C}{1,200}$/u, 'write one line of at most 200 characters')
-/** JavaScript can format such a time. */
+/** A Unix time in ms, limited to what JavaScript can format. */
 const time = z.int().min(0).max(1e14)
 
 const StoredDrain = z.object({

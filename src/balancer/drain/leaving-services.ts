@@ -181,7 +181,7 @@ export class LeavingServices implements Drainer {
     }
   }
 
-  /** Traefik does not tell its open requests, so they get `stop.delay`. Never rejects. */
+  /** Waits until Traefik has stopped using the service. Traefik does not tell its open requests, so they get `stop.delay`. Never rejects. */
   async #leaveTraefik(
     { name, spec }: ServiceStatus,
     address: Address,
@@ -200,7 +200,7 @@ export class LeavingServices implements Drainer {
     await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
   }
 
-  /** A balancer probes a new server before it uses it. Until then the ring needs the old replica. */
+  /** Waits until the successor is in traffic. A balancer probes a new server before it uses it, and until then the ring needs the old replica. */
   async #untilSuccessorServes(
     { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
     signal: AbortSignal,
@@ -274,7 +274,7 @@ export class LeavingServices implements Drainer {
     return await drainLastServer(await ask(), untilMs, { clock, ask, setDraining }, signal)
   }
 
-  /** Many applications do not end while a connection is open, and the next instance needs their port. */
+  /** Makes the balancers close the service's open requests. Many applications do not end while a connection is open, and the next instance needs their port. */
   async #closeRequests(place: Omit<PoolRequest, 'phase'>, instanceId: string): Promise<void> {
     const { serf, peers, clock, supervisor } = this.#deps
     for (let tries = 0; tries < CLOSE_TRIES_MAX; tries++) {

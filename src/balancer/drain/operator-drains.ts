@@ -323,7 +323,7 @@ export class OperatorDrains {
   }
 }
 
-/** A balancer knows its own connections first. */
+/** Returns how a balancer uses its shared addresses. Its own answer comes first, because it knows its connections best. */
 function addressUseIn(answers: Answers, server: string): AddressUse | undefined {
   return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
 }

@@ -20,7 +20,7 @@ export interface BalancerForDrains {
   readonly countRequests: CountRequests
   /** @throws MusterError if HAProxy does not answer */
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
-  /** By `backend/server`. @throws MusterError if HAProxy does not answer */
+  /** Counts the long sessions, by `backend/server`. @throws MusterError if HAProxy does not answer */
   readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
   /** The minimum number of servers in traffic. 0: the pool may be empty. */
   minServers(pool: string): number
@@ -37,7 +37,7 @@ export interface BalancerForDrains {
 export type PoolServer = ServerStatus & NamedServer
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
-/** Also pools whose requests do not wait give their last server this time for its open requests. */
+/** The shortest time that a pool's last server gets for its open requests, even if the pool's requests do not wait. */
 const GRACE_PERIOD_MS_MIN = 1_000
 
 /** Answers services that ask about their place in a pool of this balancer. */
@@ -125,7 +125,7 @@ export class PoolAnswers {
   }
 }
 
-/** A new server is often silent for seconds, while it loads its code. So a hang counts only when it is confirmed. */
+/** True if the balancer has found the server broken. A hang counts only when it is confirmed, because a new server is often silent for seconds while it loads its code. */
 function isFoundBroken({ state, reason }: ServerStatus): boolean {
   return reason.code === 'ejected' && (reason.cause === 'failing' || state === 'maint')
 }

@@ -43,13 +43,13 @@ export interface PoolAnswer extends TrafficReport {
   readonly awaits?: string | undefined
   /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
   readonly failed?: number | undefined
-  /** For `last`, if no other server of the pool takes new clients. */
+  /** The use of the pool's last server. It is set for `last`, if no other server of the pool takes new clients. */
   readonly last?: LastServerUse | undefined
 }
 
 /** The open requests of a pool's last server. */
 export interface LastServerUse {
-  /** How long the pool can be without a server, so that time is left for the next one's start. */
+  /** The time for which the pool can be without a server, so that time is left for the next one's start. */
   readonly gracePeriodMs: number
   /** The open requests, and those among them that are older than `gracePeriodMs`. */
   readonly open: number

@@ -17,7 +17,7 @@ import type { PoolBelowMinimum } from './sentences.ts'
  * gossip, which can spread only about ten new ones a second (docs/decisions/0004).
  */
 const PAUSE_MS_MAX = 1_000
-/** Many replicas can drain for hours. So in a long drain, the pause is up to a thirtieth of its age, and at most 10 s. */
+/** The pause between queries in a long drain: up to a thirtieth of the drain's age, and at most 10 s. Many replicas can drain for hours. */
 const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
 /**
  * In phase `out`, this many queries in a row must find no requests. One is not enough, because

@@ -4,7 +4,7 @@ import { traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 
-/** Traefik asks once a second at best. */
+/** The pause between two queries about Traefik, which itself asks once a second at best. */
 const POLL_MS = 500
 
 /**

@@ -9,7 +9,7 @@ import { routeOf, ROUTES } from './routes.ts'
 /** The route of a request that may be answered, or else the answer that refuses it. */
 export type Access = { readonly route: Route } | { readonly refusal: RawAnswer }
 
-/** The unix socket needs no key: its file mode protects it. */
+/** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
 export function socketAccess({ method, path }: Received): Access {
   const route = routeOf(`${method} ${path}`)
   if (route?.rights.includes('socket')) return { route }
@@ -33,7 +33,7 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
     : refuse(403, 'no key allows this request; use the command line on this host')
 }
 
-/** Another agent cannot have a request passed on to a third one. */
+/** Checks a request of another agent. That agent cannot have a request passed on to a third one. */
 export function agentAccess({ method, path, query }: Received, hasBalancerKey: boolean): Access {
   const route = query.has('node') ? undefined : routeOf(`${method} ${path}`)
   if (route?.rights.includes('ring')) return { route }

@@ -36,7 +36,7 @@ export function auditRecord(
   return { actor, command, outcome: `refused: ${refusal}`, refusal }
 }
 
-/** With the status 400 or 503, no handler has run. */
+/** True if the handler has recorded the action itself. With the status 400 or 503, no handler has run. */
 export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAnswer): boolean {
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }

@@ -86,9 +86,9 @@ export interface Sender {
 /** A request as it travels. */
 export interface RawRequest {
   readonly method: string
-  /** With parameters, for example `/v1/logs?service=web`. */
+  /** The path with its parameters, for example `/v1/logs?service=web`. */
   readonly path: string
-  /** Is sent as JSON. */
+  /** The body, which is sent as JSON. */
   readonly body?: unknown
 }
 

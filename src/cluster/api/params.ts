@@ -12,7 +12,7 @@ const TIME = /^\d{4}-\d\d-\d\dT[\d:.]{5,20}(?:Z|[+-]\d\d:?\d\d)$/
 
 export const text = z.preprocess(unlessEmpty, z.string(MISSING))
 
-/** An empty text counts as absent. */
+/** An optional text. An empty text counts as absent. */
 export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
 
 /**
@@ -36,7 +36,7 @@ export const reason = z
   })
   .optional()
 
-/** Another word is refused, so that `dry-run=yes` does not apply a change. */
+/** A yes-or-no parameter. An unknown word is refused, so that `dry-run=yes` does not apply a change. */
 export const flag = z
   .stringbool({ truthy: ['1', 'true'], falsy: ['0', 'false'], error: 'takes 1 or 0' })
   .optional()

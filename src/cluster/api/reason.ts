@@ -1,4 +1,4 @@
-/** An operator's reason must fit into an entry of the shared state. */
+/** The maximum length of an operator's reason. It must fit into an entry of the shared state. */
 const REASON_CHARACTERS_MAX = 200
 
 /** Returns an error message if an operator's reason is invalid. */

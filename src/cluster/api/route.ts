@@ -12,7 +12,7 @@ export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
 export interface Route {
   /** One or two sentences for docs/api.md. */
   readonly summary: string
-  /** All other callers are refused. With `ring`, the parameter `node` passes the request on to another agent. */
+  /** The callers that may use the route. With `ring`, the parameter `node` passes the request on to another agent. */
   readonly rights: readonly Caller[]
   /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
   readonly query?: z.ZodObject
@@ -26,17 +26,17 @@ export interface Route {
    * does not import them, which saves each agent 3 MiB.
    */
   readonly answer: keyof typeof answers
-  /** Another agent's answer is refused if it is longer, before it is parsed. Default: 16 KiB. */
+  /** The maximum size of another agent's answer. A longer one is refused before it is parsed. Default: 16 KiB. */
   readonly answerBytesMax?: number
-  /** Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
+  /** The format of the answer. Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
   readonly format?: 'metrics' | 'events'
   /** A repeated request does no harm, as with each GET. Then agents send it on a connection that stays open. */
   readonly isIdempotent?: true
-  /** Other nodes have no handler for the route, and say that they are not a balancer. */
+  /** True if only balancers have a handler. Other nodes say that they are not a balancer. */
   readonly isForBalancers?: true
-  /** No secrets are hidden in the answer: others have written its texts, or need its keys. */
+  /** True if no secrets are hidden in the answer, because others have written its texts, or need its keys. */
   readonly showsSecrets?: true
-  /** How the journal gets the request if it comes with a key. Each change that a key allows needs this. */
+  /** Says how the journal gets the request if it comes with a key. Each change that a key allows needs this. */
   readonly audit?: Audit
 }
 

@@ -19,9 +19,9 @@ import type { Route } from './route.ts'
 const KIB = 1024
 const MIB = 1024 * KIB
 const EVENTS_WAIT_MS_MAX = 30_000
-/** Another agent may pass the request on. This wait must end before that agent's time limit. */
+/** The longest wait for new log lines. Another agent may pass the request on, so the wait must end before that agent's timeout. */
 const LOGS_WAIT_MS_MAX = 5_000
-/** 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
+/** The longest wait for a drain: 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
 const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 const DEPLOY_WAIT_MS_MAX = LOGS_WAIT_MS_MAX
 const HOSTS_AT_ONCE_MAX = 100

@@ -14,7 +14,7 @@ const peers = listOf(
     ),
 ).prefault([])
 
-/** 30 days. Few members are offline for longer, and a removed key must not work for ever. */
+/** The maximum of `key_grace`: 30 days. Few members are offline for longer, and a removed key must not work for ever. */
 const KEY_GRACE_MS_MAX = 30 * 24 * 3_600_000
 
 /** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */

@@ -7,12 +7,12 @@ type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
 /** The capability that needs a request. */
 export type Purpose = CannotAsk['purpose']
 
-/** Gossip finds a dead host sooner, so a host that fails for this long is alive. */
+/** The time after which failing requests raise an alert. Gossip finds a dead host sooner, so a host that fails for this long is alive. */
 const WARN_AFTER_MS = 30_000
 /** A node that nobody has asked for this long is no longer needed. */
 const FORGET_AFTER_MS = 60_000
 
-/** Nobody sees the error of a request in the background. This class turns such errors into alerts. */
+/** Turns the errors of requests in the background into alerts, because nobody would see them otherwise. */
 export class Outages {
   readonly #clock: Pick<Clock, 'nowMs'>
   readonly #outages = new Map<string, { alert: CannotAsk; warnsAtMs: number; lastMs: number }>()

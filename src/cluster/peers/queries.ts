@@ -8,7 +8,7 @@ import type { Engine } from '../../gossip/serf/index.ts'
 import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
-/** Muster's queries begin with this, as Serf's own begin with `_serf_`. */
+/** The prefix of Muster's queries, as `_serf_` is that of Serf's own. */
 const PREFIX = '_muster_'
 /** Serf's default limit for a query or an answer, with its header. */
 const MESSAGE_BYTES_MAX = 1024
@@ -104,7 +104,7 @@ export function peerQueries({ serf, log }: { readonly serf: Engine; readonly log
   }
 }
 
-/** Muster's own queries are hidden from event handlers and from `GET /v1/events`. */
+/** True for Muster's own queries. They are hidden from event handlers and from `GET /v1/events`. */
 export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }

@@ -34,17 +34,17 @@ import { Outages, type Purpose } from './outages.ts'
 const ASKED_AT_ONCE_MAX = 16
 /** The pause before a member is asked again after an invalid answer. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
-/** A member can invent names without end. The oldest pause is forgotten first. */
+/** The most pauses that are remembered, because a member can invent names without end. The oldest is forgotten first. */
 const PAUSES_MAX = 1_000
 
 export interface AskEachOptions<Answer> extends AskOptions {
   /** Gets each answer at once, without a wait for slower nodes. If it throws, that is the node's failure. */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
-  /** For a request in the background. If a node cannot be asked for long, or the key is missing, `alerts` says so. */
+  /** The purpose of a request in the background. If a node cannot be asked for long, or the key is missing, `alerts` says so. */
   readonly purpose?: Purpose | undefined
 }
 
-/** Each asked node is in one of the two maps. */
+/** The answers and failures of several nodes. Each asked node is in one of the two maps. */
 export interface Replies<Answer> {
   readonly answers: Map<string, Answer>
   readonly failures: Map<string, Error>

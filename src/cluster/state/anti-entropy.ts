@@ -3,7 +3,7 @@ import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../ba
 import type { Engine } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
-/** So many members announce one digest. The others stay silent, so a write changes few tags in a large ring. */
+/** The number of members that announce one digest. The others stay silent, so a write changes few tags in a large ring. */
 const ANNOUNCERS = 3
 /** A node delays a change of its tag by up to this time for each member, so that it sees who was quicker. */
 const DELAY_MS_PER_MEMBER = 100
@@ -29,7 +29,7 @@ interface Announcer {
   readonly digest: string
 }
 
-/** Some alive member announces each version of the map, and each node syncs with members that announce another version. */
+/** Keeps the copies of the map equal. Some alive member announces each version of the map, and each node syncs with members that announce another version. */
 export class AntiEntropy {
   readonly #deps: AntiEntropyDeps
   readonly #timer: TickTimer
@@ -58,7 +58,7 @@ export class AntiEntropy {
     return this.#announcers().some(({ digest }) => this.#isNews(digest))
   }
 
-  /** Call it when the members or the map have changed. */
+  /** Announces this node's digest if needed, and starts the syncs that are due. Call it when the members or the map have changed. */
   pass(): void {
     if (this.#isStopped) return
     const own = this.#deps.digest()
@@ -72,7 +72,7 @@ export class AntiEntropy {
     if (dueTimes.length > 0) this.#timer.schedule(Math.min(...dueTimes))
   }
 
-  /** Can be called twice. */
+  /** Stops the announcements and syncs. Can be called twice. */
   stop(): void {
     this.#isStopped = true
     this.#timer.stop()

@@ -8,7 +8,7 @@
 import { createHash } from 'node:crypto'
 import { RefusedError, STATE_LIMITS, type StateEntry } from '../api/index.ts'
 
-/** 100 years, because a host without a battery boots in 1970. */
+/** The most that an entry's time may be ahead of this clock: 100 years, because a host without a battery boots in 1970. */
 const AHEAD_MS_MAX = 100 * 365 * 86_400_000
 const DIGEST_CHARACTERS = 8
 
@@ -129,7 +129,7 @@ function newestThatFit(candidates: readonly StateEntry[]): Map<string, StateEntr
   return kept
 }
 
-/** A total order. Agents of all versions must agree on it. */
+/** Compares entries, the newest first. It is a total order, and agents of all versions must agree on it. */
 function newestFirst(a: StateEntry, b: StateEntry): number {
   return (
     b.stamp - a.stamp ||

@@ -78,7 +78,7 @@ export class SharedState {
     })
   }
 
-  /** Never throws. The end of `scope` stops it. */
+  /** Reads the saved entries, and starts to sync. Never throws. The end of `scope` stops it. */
   static async start(deps: StateDeps, scope: Scope): Promise<SharedState> {
     const state = new SharedState(await readSaved(deps), deps)
     scope.defer(() => state.#stop())
@@ -173,7 +173,7 @@ export class SharedState {
     return saved
   }
 
-  /** Never rejects: a full disk must not keep an operator from draining a server. */
+  /** Writes the entries to disk. Never rejects: a full disk must not keep an operator from draining a server. */
   async #save(): Promise<void> {
     const { file, keyring, log } = this.#deps
     const keyIds = keyIdsOf(keyring)
@@ -207,7 +207,7 @@ export class SharedState {
   }
 }
 
-/** Ignores a file that shares no key with this agent, because a thief of the old key may have written its entries. */
+/** Reads the saved entries. Ignores a file that shares no key with this agent, because a thief of the old key may have written its entries. */
 async function readSaved({ file, keyring, log }: StateDeps): Promise<SavedState | undefined> {
   const saved = await file.read().catch((failure: unknown) => {
     log.warn(

@@ -32,9 +32,9 @@ interface EndpointReading {
 
 /** The default of the tag `port`. */
 const PLAIN_PORT = 3000
-/** All endpoints of a member, in all pools. Ranges would allow 65535 in each pool. */
+/** The most endpoints of a member, in all pools together. Ranges would allow 65535 in each pool. */
 export const ENDPOINTS_PER_MEMBER_MAX = 512
-/** A tag with more endpoints has ranges. */
+/** The most endpoints that a tag lists one by one. With more, it uses ranges. */
 export const ENDPOINTS_WITHOUT_RANGES_MAX = 32
 
 const ENDPOINTS = /^(\d{1,5})(?:-(\d{1,5}))?(?:\*(\d{1,3}))?([!?])?$/

@@ -50,7 +50,7 @@ export interface LocalReplicas {
   readonly isSettling: boolean
   /** The host has often been away lately, or its starts have failed. It is last in line. */
   readonly isUnstable: boolean
-  /** No replica may move: the version of a deploy is not proved, or the receiver has been seen to come and go. */
+  /** True if no replica may move: the version of a deploy is not proved, or the receiver has been seen to come and go. */
   readonly vetoesMove: boolean
 }
 
@@ -83,9 +83,9 @@ export function emptyLocalReplicas(fields: Partial<LocalReplicas> = {}): LocalRe
 /** Another member of the ring. */
 export interface Peer {
   readonly name: string
-  /** By gossip. A suspected member is still alive. */
+  /** The member's status in gossip. A suspected member is still alive. */
   readonly status: 'alive' | 'failed' | 'left'
-  /** By the name of the service. */
+  /** The member's local replicas, by the name of the service. */
   readonly locals: ReadonlyMap<string, LocalReplicas>
   /** Undefined if the member is no balancer. */
   readonly balancer: BalancerView | undefined

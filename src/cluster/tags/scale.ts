@@ -20,7 +20,7 @@ import {
 } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
-/** A number is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
+/** The numbers in a tag. Each is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
 const NUMBERS = {
   min: ['a', REPLICAS_MAX],
   max: ['b', REPLICAS_MAX],
@@ -44,7 +44,7 @@ const FLAGS = {
 } as const
 const UNSCHEDULABLE = 'x'
 
-/** More lost hosts do not fit into the tag. The others are replaced when gossip has noticed them. */
+/** The most lost hosts that fit into the tag. The others are replaced when gossip has noticed them. */
 const DOWN_HOSTS_MAX = 16
 const HASH_LENGTH = 3
 
@@ -170,7 +170,7 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
   }
 }
 
-/** Stands for a name where bytes are few. Two names can have the same hash. */
+/** Returns a short hash that stands for a name in a tag. Two names can have the same hash. */
 function shortHashOf(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, HASH_LENGTH)
 }

@@ -7,11 +7,11 @@ export type Tags = Readonly<Record<string, string>>
 
 /** The value of the tag `role` by which members find the balancers. */
 export const BALANCER_ROLE = 'balancer'
-/** Its value changes with the host names that labels of this member's containers ask for. */
+/** The tag whose value changes with the host names that labels of this member's containers ask for. */
 export const ROUTES_TAG = 'muster.routes'
-/** The agent is the main process of a container, so its services end with it. */
+/** The tag of an agent that is the main process of a container, so that its services end with it. */
 export const CONTAINER_TAG = 'muster.container'
-/** Traefik fetches the ring's servers from this member, so stopping services ask it. */
+/** The tag of a member from which Traefik fetches the ring's servers. Stopping services ask that member. */
 export const TRAEFIK_TAG = 'muster.traefik'
 
 /** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
@@ -95,7 +95,7 @@ export function stateDigestIn(tags: Tags): string | undefined {
   return tags[STATE_TAG]
 }
 
-/** A pool's name has no dots, because the pool's second backend is called `<pool>.unsafe`. */
+/** True for a valid name of a pool. It has no dots, because the pool's second backend is called `<pool>.unsafe`. */
 export function isPoolName(text: unknown): text is string {
   return typeof text === 'string' && /^[A-Za-z0-9_-]{1,48}$/.test(text)
 }

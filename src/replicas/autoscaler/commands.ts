@@ -45,7 +45,7 @@ export function findReplicas(all: readonly Replicas[], name: string | undefined)
   return all.find(replicas => replicas.name === name) ?? (inPool.length === 1 ? inPool[0] : undefined)
 }
 
-/** Like `findReplicas`. @throws NotFoundError */
+/** Returns the replicas that `findReplicas` finds. @throws NotFoundError if it finds none */
 export function requireReplicas(
   all: readonly Replicas[],
   name: string,

@@ -1,4 +1,4 @@
-/** How many replicas the traffic of a pool needs, and why. */
+/** The number of replicas that the traffic of a pool needs, with its reason. */
 export interface Demand {
   readonly pool: string
   /** Undefined if a command runs the replicas (`balancer.pools.NAME.scale`). */
@@ -14,11 +14,11 @@ export interface Demand {
   /** The mean of 5 s, on all balancers together. */
   readonly requestsPerSecond: number
   readonly reason: DemandReason
-  /** Empty if all is well. */
+  /** The alerts about this pool's scaling. The list is empty if all is well. */
   readonly alerts: readonly DemandAlert[]
 }
 
-/** Why `wanted` is what it is. */
+/** The reason for the value of `wanted`. */
 export type DemandReason =
   /** `wanted` is `need`, rounded up. Or it is one more, while `need` is less than 5 % below a whole number. */
   | { readonly code: 'traffic' }
@@ -37,7 +37,7 @@ export type DemandReason =
   /** A request has just ended that sleep. */
   | { readonly code: 'woken' }
 
-/** Requests *wait* in HAProxy's queue, or inside the servers. A wait counts when it has lasted for 10 s. */
+/** An alert that more replicas are needed, but cannot help or start. Requests *wait* in HAProxy's queue, or inside the servers. A wait counts after 10 s. */
 export type DemandAlert =
   /** Requests wait, and `max` replicas serve. */
   | 'at-max'
@@ -48,7 +48,7 @@ export type DemandAlert =
   /** On every host, the replicas wait for a processor. Only another host can help. */
   | 'hosts-busy'
 
-/** Names a deploy as the reason. The rule's last second cannot: the deploy may have ended since then. */
+/** Sets the reason `deploy` while a deploy runs. The rule's last result cannot know that, because the deploy may have ended since. */
 export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
   const { code } = demand.reason
   return code === 'fixed' || code === 'asleep' ? demand : { ...demand, reason: { code: 'deploy' } }

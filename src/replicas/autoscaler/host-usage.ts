@@ -22,15 +22,15 @@ interface Replica {
 interface Sample {
   readonly atMs: number
   readonly searchedAtMs: number
-  /** By the id of the instance. */
+  /** The measured replicas, by the id of their instance. */
   readonly replicas: ReadonlyMap<string, Replica>
 }
 
 type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 
-/** All balancers that ask within this time get the same answer. */
+/** The time for which a measurement is cached. All balancers that ask within it get the same answer. */
 const SHARED_MS = 1_500
-/** A mean over a longer time would hide that traffic has just begun. */
+/** The maximum age of the sample that a measurement is compared with. A mean over a longer time would hide that traffic has just begun. */
 const SAMPLE_AGE_MS_MAX = 6_000
 /** New workers of a replica are found after this time, or when one has ended. */
 const SEARCH_EVERY_MS = 15_000
@@ -38,7 +38,7 @@ const SEARCH_EVERY_MS = 15_000
 /** Tells balancers how full this host's replicas are. Does nothing while nobody asks. */
 export class HostUsage {
   readonly #deps: UsageDeps
-  /** By the name of the service. */
+  /** The last sample of each service, by its name. */
   readonly #samples = new Map<string, Sample>()
   readonly #shared = new Map<string, { readonly atMs: number; readonly answer: Promise<Measurement> }>()
 
@@ -64,7 +64,7 @@ export class HostUsage {
     return shared.answer.then(measurement => ({ ...settings, ...measurement }))
   }
 
-  /** Only serving replicas count. A start, or the end of a drain, says nothing about the cost of a request. */
+  /** Measures the serving replicas of a service. A start, or the end of a drain, says nothing about the cost of a request. */
   async #measure({ service, withBacklog }: RequestOf<'GET /v1/usage'>): Promise<Measurement> {
     const isServing = ({ name, spec, state }: ServiceStatus) =>
       state === 'ready' && spec.scale !== undefined && (spec.replicaOf ?? name) === service

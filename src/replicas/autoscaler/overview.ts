@@ -16,13 +16,13 @@ interface OverviewDeps {
   readonly problems: () => readonly Problem[]
 }
 
-/** Says why this host starts no replica of a service. */
+/** The reason why this host starts no replica of a service. */
 interface Problem {
   readonly service: string
   readonly detail?: string | undefined
 }
 
-/** Short, because a person waits, and the tags have the numbers anyway. */
+/** The timeout for other agents' answers. It is short, because a person waits, and the tags have the numbers anyway. */
 const ANSWER_MS_MAX = 1_500
 
 /** Shows any node how many replicas there are, where, and why. It reads the tags, and asks others for the rest. */

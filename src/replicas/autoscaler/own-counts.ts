@@ -4,10 +4,10 @@ import type { PoolSample, ServerSample } from '../../balancer/metrics/index.ts'
 
 export type PoolCounts = RequestOf<'POST /v1/counts'>['body']['pools'][number]
 
-/** One second of a pool on one balancer. `Second` explains the fields. */
+/** The counts of one pool on one balancer in one second. `Second` explains the fields. */
 export type Counts = Omit<PoolCounts, 'pool'>
 
-/** One second of a pool on this balancer, and its servers that take requests. */
+/** The counts of one pool on this balancer in one second, with its servers that take requests. */
 export type OwnCounts = Counts & { readonly ready: number }
 
 /** Turns the sample of a pool and of its servers into the counts of one second. */

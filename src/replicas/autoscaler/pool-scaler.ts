@@ -18,7 +18,7 @@ const QUIET_SECONDS = 10
 /** A host is busy if its replicas wait for a processor for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
-/** One scaled pool on one balancer: collects what others say, and feeds the rule. Pure. */
+/** Scales one pool on one balancer: collects what the other agents report, and gives it to the rule. Pure. */
 export class PoolScaler {
   pool: ScaledPool
   readonly #rule = new ScalingRule()
@@ -163,7 +163,7 @@ export class PoolScaler {
     }
   }
 
-  /** If hosts differ, the setting counts that gives more replicas. */
+  /** Merges the settings of the hosts. Where they differ, the value that gives more replicas wins. */
   #settings() {
     const { min, max, settings } = this.pool
     const answers = [...this.#usages.values()].map(({ usage }) => usage)

@@ -16,7 +16,7 @@ export interface RuleSettings {
   readonly concurrency: number | undefined
 }
 
-/** One second of a pool, on all balancers and hosts together. */
+/** The measurements of one pool in one second, on all balancers and hosts together. */
 export interface Second {
   /** Requests that have begun, have got a good answer, and have failed. */
   readonly arrived: number
@@ -46,31 +46,31 @@ export interface Second {
 
 export type Advice = Omit<Demand, 'pool' | 'service'>
 
-/** Arrivals show a rise at once, and its size. Processor time stops at 100 %. */
+/** The window of the arrival rate. Arrivals show a rise and its size at once, but processor time stops at 100 %. */
 const RATE_SECONDS = 5
 const FULL_SECONDS = 10
-/** One sample of the requests in flight is noisy. */
+/** The window of a request's mean cost. It is long, because one sample of the requests in flight is noisy. */
 const COST_SECONDS = 60
-/** Small, because the highest rate of `down_after` adds room where the traffic is rough. */
+/** The factor for spare capacity. It is small, because the highest rate of `down_after` adds more where the traffic is rough. */
 const SPARE = 1.1
 /** A need must be this far below a whole number before a replica goes. Else a need of about 3.0 would flap. */
 const FALL_MARGIN = 1.05
-/** `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
+/** The tolerance for rounding errors: `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
 const ROUNDING = 1e-9
 const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
 /** A trial may double the replicas. It has helped if replicas and answers have both grown by half. */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
-/** New replicas take a moment to fill, and to be measured. That is not the end of an overload. */
+/** The time without overload after which an overload counts as over. New replicas take a moment to fill, and to be measured. */
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
-/** The number rises at most so far before new replicas serve. A burst of two seconds must not order `max` machines. */
+/** The limit of one rise, until the new replicas serve. A burst of two seconds must not order `max` machines. */
 const RISE = { timesMax: 4, always: 8 }
 
 /** `busy` is in replicas. `idle` is 1 if the processors are known to have time to spare, else 0. */
 type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'busy' | 'idle', number>
 
-/** Counters cannot tell heavier requests from a full database. One doubling can. */
+/** A trial doubles the replicas once, to see whether more of them help. Counters alone cannot tell heavier requests from a full database. */
 interface Trial {
   readonly ready: number
   /** Good answers a second, before more replicas came. */
@@ -143,7 +143,7 @@ export class ScalingRule {
     return { min, max, wanted: this.#wanted, ...figures, reason, alerts }
   }
 
-  /** Hosts can run too many replicas for a moment. The number must not build on those. */
+  /** Returns the ready replicas that the rule builds on. It leaves out a surplus, which hosts can run for a moment. */
   #countedOn({ ready }: Second): number {
     return Math.max(1, Math.min(ready, this.#wanted))
   }
@@ -159,7 +159,7 @@ export class ScalingRule {
     return this.#samples.length === FULL_SECONDS && busy >= FULL_SHARE * ready
   }
 
-  /** Seconds without requests do not count. Else a quiet night would be the cost of the first request. */
+  /** Updates the mean cost of a request. Seconds without requests do not count. Otherwise a quiet night would be the cost of the first request. */
   #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: Second): void {
     if (ready === 0 || good + inFlight + tunnels === 0) return
     this.#cost.open += inFlight + tunnels - this.#cost.open / COST_SECONDS

@@ -77,7 +77,7 @@ export function scaledPoolsOf(
   })
 }
 
-/** Failed hosts give the limits only while no host is alive. So the number outlasts a broken network. */
+/** Joins the announcements of a service's hosts. Failed hosts give the limits only while no host is alive, so the number outlasts a broken network. */
 function serviceOf(service: string, all: readonly HostService[]) {
   const alive = all.filter(({ isAlive }) => isAlive)
   const limits = (alive.length > 0 ? alive : all).map(({ local }) => local)

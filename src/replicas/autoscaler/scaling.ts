@@ -31,7 +31,7 @@ interface ScalingDeps {
   readonly isDeploying: (service: string) => boolean
 }
 
-/** A later answer is of no use, because the next request is under way. */
+/** The options for requests to other agents. An answer after the timeout is of no use, because the next request is under way. */
 const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
@@ -67,7 +67,7 @@ export class Scaling {
     return scaling
   }
 
-  /** Has each pool with its own `scale`, and each whose service has `min` below `max`, once HAProxy has answered. */
+  /** Returns the demand of each pool that has its own `scale`, or a service with `min` below `max`. It is empty until HAProxy has answered. */
   demands(): readonly Demand[] {
     return [...this.#scalers.values()]
       .flatMap(scaler => scaler.demand() ?? [])
@@ -168,7 +168,7 @@ export class Scaling {
     })
   }
 
-  /** A balancer with traffic tells the others. They do not ask, so a quiet site causes no requests. */
+  /** Sends this balancer's counts to the other balancers while it has traffic. They do not ask, so a quiet site causes no requests. */
   #tellBalancers(all: readonly PoolCounts[]): void {
     const { serf, peers } = this.#deps
     const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))

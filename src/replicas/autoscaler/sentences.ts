@@ -12,7 +12,7 @@ import {
   type Sentences,
 } from '../../base/tools/index.ts'
 
-/** Why a service or pool has its number of replicas. */
+/** The reason for the desired replicas of a service or pool. */
 export type ScaleReason =
   | { readonly code: 'scale-by-hand'; readonly name: string }
   /** `unwatched`: no balancer wants a number for the pool. */
@@ -29,7 +29,7 @@ export type ScaleReason =
 
 export interface TrafficNeed {
   readonly requestsPerSecond: number
-  /** In replicas. */
+  /** The replicas that the traffic needs. */
   readonly need: number
 }
 

@@ -4,7 +4,7 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 
 export type Member = Pick<SerfMember, 'name' | 'status' | 'tags'>
 
-/** All that a deploy can do with the hosts of the ring. `ask` calls this agent's own handlers directly. */
+/** The operations of a deploy on the hosts of the ring. `ask` calls this agent's own handlers directly. */
 export interface Hosts extends Pick<PeerRequests, 'ask' | 'askEach'> {
   readonly members: () => readonly Member[]
   /** Reports each change of `members`. @returns a function that ends the reports */

@@ -35,15 +35,15 @@ interface Job {
 
 const RUNNING_MAX = 16
 const YIELDS_MAX = 8
-/** Deploys that are over are kept for commands that still follow them. */
+/** The number of ended deploys that are kept, for commands that still follow them. */
 const ENDED_MAX = 8
 
 /** Runs the deploys that commands on this host have started, one for each service. */
 export class DeployJobs {
   readonly #deps: JobsDeps
-  /** By service. */
+  /** The running deploys, by service. */
   readonly #jobs = new Map<string, Job>()
-  /** By id. The oldest is first. */
+  /** The records of the deploys, by id. The oldest is first. */
   readonly #records = new Map<string, DeployRecord>()
   readonly #runs = new Set<Promise<void>>()
   readonly #agentStop = new AbortController()
@@ -113,7 +113,7 @@ export class DeployJobs {
     return record.report(after)
   }
 
-  /** Does for a deploy what Ctrl-C means. Has no effect on a deploy that is over. */
+  /** Interrupts a deploy, as Ctrl-C does. Has no effect on a deploy that is over. */
   interrupt(id: string): void {
     for (const job of this.#jobs.values()) if (job.id === id) job.interrupt.abort()
   }

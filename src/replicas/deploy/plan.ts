@@ -15,13 +15,13 @@ export interface DeployPlan {
   readonly releaseHost: string | undefined
   /** True also if the operator leaves the release out. */
   readonly hasRelease: boolean
-  /** In the order of their restarts. */
+  /** The hosts of the service, in the order of their restarts. */
   readonly hosts: readonly string[]
   /** The hosts whose service has `scale`. Each of them notes the deploy's `number`. */
   readonly scaledHosts: readonly string[]
-  /** Above the numbers of all earlier deploys. */
+  /** The number of this deploy. It is above the numbers of all earlier deploys. */
   readonly number: number
-  /** For this long, the answers of the first new replica are compared with those of the others. */
+  /** The time for which the answers of the first new replica are compared with those of the others. */
   readonly watchMs: number
   /** The size of a group. */
   readonly atOnce: number
@@ -30,7 +30,7 @@ export interface DeployPlan {
   readonly lostScaled: readonly string[]
   /** The pools of the service, usually one. */
   readonly pools: readonly string[]
-  /** They are told how far the deploy is. */
+  /** The balancers that get the deploy's progress. */
   readonly balancers: readonly string[]
 }
 
@@ -44,7 +44,7 @@ export interface LostHost {
 
 interface ObservedRing {
   readonly members: readonly Member[]
-  /** For each alive member that has answered, by its name. */
+  /** The status of each alive member that has answered, by its name. */
   readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
 }
 
@@ -150,7 +150,7 @@ function localReplicasByHost(service: string, members: readonly Member[]): Map<s
   )
 }
 
-/** Hosts that can prove a version come first. A host that will run no canary must not get an unproved image. */
+/** Ranks a host for the order of a deploy. Hosts that can prove a version come first, because a host that will run no canary must not get an unproved image. */
 function rankOf(local: LocalReplicas | undefined): number {
   if (local === undefined) return 0
   if (local.serving + local.starting === 0) return 2

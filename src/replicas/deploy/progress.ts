@@ -11,12 +11,12 @@ interface ProgressDeps {
   readonly hosts: Pick<Hosts, 'ask'>
   readonly log: Log
   readonly clock: Clock
-  /** This agent is told directly. So its history has the deploy, and a stop needs no balancer. */
+  /** This agent's own list of deploys. It gets the progress directly, so its history has the deploy, and a stop needs no balancer. */
   readonly reported: ReportedDeploys
 }
 
 const REPORT_EVERY_MS = 1_000
-/** The longest wait for balancers. One that misses it is not waited for until it answers again. */
+/** The longest wait for balancers. A balancer that misses it is not waited for until it answers again. */
 const SEND_TIMEOUT_MS = 500
 const NAMES_MAX = 3
 const PROBLEM_CHARACTERS_MAX = 200

@@ -201,7 +201,7 @@ export class DeployRun {
     record.add({ code: 'host-lost', node })
   }
 
-  /** A host with `scale` is asked until it answers or is lost. It restarts only once for each number and part. */
+  /** Asks a host to restart the service. A host with `scale` is asked until it answers or is lost. It restarts only once for each number and part. */
   async #restart(
     node: string,
     part: RequestOf<'POST /v1/restart'>['part'],
@@ -232,7 +232,7 @@ export class DeployRun {
     return problem === undefined ? outcome : { ...outcome, state: 'failed', sentence: problem }
   }
 
-  /** A host that was dead at the beginning may have come back. */
+  /** Adds the hosts that were dead at the beginning of the deploy, and have come back. */
   async #addReturnedHosts(): Promise<void> {
     const { log, record, planAgain } = this.#deps
     this.#plan = await planAgain().catch((failure: unknown) => {
@@ -270,7 +270,7 @@ export class DeployRun {
     )
   }
 
-  /** For `begun`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
+  /** Tells hosts a step of the deploy. For `begun`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
   async #tell(
     hosts: readonly string[],
     step: RequestOf<'POST /v1/deploy-step'>['step'],
@@ -336,7 +336,7 @@ export class DeployRun {
   }
 }
 
-/** One host proves the new version. It cannot do that if it is drained, or runs no replica. */
+/** True if the host can prove the new version. It cannot if it is drained, or runs no replica. */
 function canProve({ why }: RolloutOutcome): boolean {
   return why.code !== 'rollout-drained' && why.code !== 'rollout-no-replica'
 }

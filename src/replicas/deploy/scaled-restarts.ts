@@ -22,7 +22,7 @@ interface Renewal {
   /** Aborted by the next renewal of the service. */
   readonly replaced: AbortController
   state: 'pulling' | 'placing' | 'replacing' | 'done'
-  /** Why the image could not be pulled. */
+  /** The reason why the image could not be pulled. */
   problem?: string
 }
 
@@ -32,7 +32,7 @@ interface Renewal {
  */
 export class ScaledRestarts {
   readonly #deps: RestartsDeps
-  /** The last one of each service. */
+  /** The last renewal of each service. */
   readonly #renewals = new Map<string, Renewal>()
 
   constructor(deps: RestartsDeps) {

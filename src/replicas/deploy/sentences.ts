@@ -4,7 +4,7 @@ import { DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
-/** How far the replacement of a service is. */
+/** The stage that the replacement of a service has reached. */
 export type Rollout =
   | Extract<DrainAlert, { readonly code: 'budget-waits' }>
   /** The outdated instance still runs, and waits for another service of this host. */

@@ -12,7 +12,7 @@ interface TrialDeps {
 }
 
 const POLL_MS = 500
-/** The new instances work. The rollout waits only for balancers or other hosts, perhaps for ever. */
+/** The stages in which the new instances work, and the rollout waits only for balancers or other hosts, perhaps for ever. */
 const WAITS_FOR_OTHERS = ['rollout-entering', 'rollout-placing']
 
 /** Watches a change that replaces working services. If a new instance fails, the whole change is undone. */
@@ -33,12 +33,12 @@ export class Trial {
     return this.#isRunning
   }
 
-  /** Nothing is undone after this call. */
+  /** Ends the trial. Nothing is undone after this call. */
   end(): void {
     this.#isRunning = false
   }
 
-  /** Reports a failure only after the undo, and from then on, although the old version works. */
+  /** Returns the progress of a service. It shows a failure only after the undo, and keeps showing it although the old version works. */
   async rollout(service: string): Promise<RolloutReport> {
     const report = await (this.#failure ?? this.#deps.rolloutOf(service))
     if (this.#isRunning && hasFailed(report)) this.#failure = this.#undo(report)
@@ -70,7 +70,7 @@ export class Trial {
   }
 }
 
-/** A pool that no balancer has yet is no fault of this host's configuration. */
+/** True if the rollout has failed by this host's configuration. A pool that no balancer has yet is no such failure. */
 function hasFailed({ state, why }: RolloutReport): boolean {
   return state === 'failed' && why.code !== 'rollout-no-pool'
 }

@@ -6,7 +6,7 @@ const POLL_MS = 1_000
 /** A new version is bad if at least this many requests fail, and this share of them. */
 const ERRORS_MIN = 5
 const ERROR_SHARE_MIN = 0.05
-/** Errors that the other servers have as well are not the new version's fault. */
+/** A new version must fail this many times as often as the other servers. Errors that they have as well are not its fault. */
 const TIMES_OTHERS = 3
 /** With little traffic, a version that fails most of its few requests is watched for this much longer. */
 const DOUBT_MS = 60_000

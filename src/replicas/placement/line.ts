@@ -163,7 +163,7 @@ function isBefore({ key: a }: Place, { key: b }: Place): boolean {
   return (a[0] - b[0] || a[1] - b[1] || a[2] - b[2] || a[3] - b[3]) < 0
 }
 
-/** FNV-1a. The last steps mix the bits, because names of hosts often differ only in their last letter. */
+/** Hashes a service and a host with FNV-1a. The last steps mix the bits, because names of hosts often differ only in their last letter. */
 function hashOf(service: string, host: string): number {
   const text = `${service}/${host}`
   let hash = 0x811c9dc5

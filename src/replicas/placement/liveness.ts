@@ -5,7 +5,7 @@ import { Returns } from './returns.ts'
 import { isSameLocalReplicas, type World } from './world.ts'
 import type { Peer } from '../../cluster/tags/local-replicas.ts'
 
-/** A host is silent after two asks without an answer. A wrong verdict costs only a replica too many. */
+/** A host is silent after this many asks without an answer. A mistake costs only one replica too many. */
 const TRIES = 2
 const TRY_MS = 150
 /** The pause before a host is asked again, whether it was silent or has answered. */
@@ -73,7 +73,7 @@ export class Liveness {
     Object.assign(watched, { heardAtMs: nowMs, probe: undefined, isLost: false })
   }
 
-  /** Forgets all verdicts. They are worthless if this host was the one that was away. */
+  /** Forgets which peers are silent or lost. That knowledge is worthless if this host was the one that was away. */
   reset(): void {
     this.#watched.clear()
   }

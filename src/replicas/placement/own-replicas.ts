@@ -2,7 +2,7 @@ import { backoffMs } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
 import type { OwnService, Replica } from './world.ts'
 
-/** Failed starts bar a host for 20, 40, 80 and then 160 s. */
+/** The backoff after failed starts. The host is barred from starting replicas for 20, 40, 80 and then 160 s. */
 const BAR = { minMs: 20_000, maxMs: 160_000 }
 /** After the bar, the host stays last in line for this long. Else replicas would move back to it at once. */
 const PROBATION_MS = 300_000
@@ -11,9 +11,9 @@ const PROOF_MS = 10_000
 
 interface History {
   isServing: boolean
-  /** When `isServing` last changed. */
+  /** The time at which `isServing` last changed. */
   sinceMs: number
-  /** Stays true through the supervisor's restarts, until the replica has proved itself. */
+  /** True after a failure. It stays true through the supervisor's restarts, until the replica has served for `PROOF_MS`. */
   hasFailed: boolean
 }
 

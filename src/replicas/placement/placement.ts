@@ -10,14 +10,14 @@ import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 /** After a boot or a sleep, the host listens for this long before it decides. */
 const SETTLE_MS = 3_000
 const SETTLE_WITHOUT_CONTACT_MS = 12_000
-/** A new agent learns nothing about failed members. For this long it believes the saved number of hosts. */
+/** The time for which a new agent believes the saved number of hosts. It needs that number, because gossip tells it nothing about failed members. */
 const SAVED_HOSTS_MS = 600_000
 
 export interface Decision {
   readonly effects: Effect[]
   /** The local replicas to announce, by the name of the service. Announce them before any ask is sent. */
   readonly locals: Map<string, LocalReplicas>
-  /** When `decide` is due without any news. */
+  /** The time at which `decide` must be called again, even without any news. */
   readonly nextAtMs: number | undefined
 }
 
@@ -42,7 +42,7 @@ export class Placement {
     for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
 
-  /** Call this on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
+  /** Decides which replicas start or stop. Call it on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
   decide(world: World, nowMs: number): Decision {
     const pass = new Pass(nowMs, () => ++this.#lastAskId)
     const isSettling = this.#isSettling(world, pass)

@@ -3,7 +3,7 @@ import type { Pass } from './pass.ts'
 /** A host is unstable after more than two returns in two minutes. */
 const RETURNS_MAX = 2
 const WINDOW_MS = 120_000
-/** One return often shows in several ways: by the clock, by gossip, by an answer. */
+/** Returns within this time count as one, because one return often shows in several ways: by the clock, by gossip, by an answer. */
 const SAME_RETURN_MS = 3_000
 
 /** The last times at which a host has come back: after a boot, a sleep, or being held for failed. */

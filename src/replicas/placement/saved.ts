@@ -2,7 +2,7 @@ import { REPLICAS_MAX } from '../../base/tools/index.ts'
 
 /** The few things that placement keeps on disk. It learns all else again. */
 export interface SavedPlacement {
-  /** When this agent has booted or woken up lately. */
+  /** The ages of this agent's recent boots and wake-ups. */
   readonly returnsMsAgo: readonly number[]
   readonly services: readonly SavedService[]
 }
@@ -11,7 +11,7 @@ export interface SavedService {
   readonly name: string
   /** The desired replicas, as this host last knew them. */
   readonly desired: number
-  /** How many hosts have the service, with this host and failed ones. */
+  /** The number of hosts that have the service, with this host and failed ones. */
   readonly hosts: number
 }
 

@@ -17,11 +17,11 @@ import {
 
 /** A replica moves only after this time without news about its service. */
 const CALM_MS = 5_000
-/** If one host has all replicas, the wait is only as long as a burst of news. */
+/** The shorter wait before a move if one host has all replicas. It is only as long as a burst of news. */
 const URGENT_CALM_MS = 300
-/** Free memory changes all the time. Capacity for just one replica must last this long before the host announces it again. */
+/** The time for which capacity for just one replica must last before the host announces it again. Free memory changes all the time. */
 const MEMORY_CALM_MS = 30_000
-/** A host stops counting its own slow starts. If that host hangs, the other hosts stop this much later. */
+/** The grace period after which other hosts stop counting a host's slow starts. Usually that host has stopped counting them itself, but it may hang. */
 const START_GRACE_MS = 10_000
 
 /** The things that hold for all services of this host in one pass. */

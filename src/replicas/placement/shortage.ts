@@ -3,9 +3,9 @@ import { dealStarts, type Host, leaveRankOf, total } from './line.ts'
 import type { Cause } from './world.ts'
 import type { View } from './view.ts'
 
-/** News come in bursts. After this time the hosts see the same, and deal alike. */
+/** The delay before missing replicas start. News come in bursts, and after this time all hosts see the same, and decide alike. */
 const START_DELAY_MS = 300
-/** A host whose turn it is, and that starts nothing, is asked whether it is there. Later it is passed over. */
+/** A host that should start a replica, and does not, is asked after this time whether it is there. Later it is passed over. */
 const ASK_AFTER_MS = 200
 const PASS_OVER_AFTER_MS = 10_000
 
@@ -13,7 +13,7 @@ const PASS_OVER_AFTER_MS = 10_000
 export class Shortage {
   #sinceMs: number | undefined
   #lostHost: string | undefined
-  /** The other hosts whose turn it is: since when, and how many replicas they had then. */
+  /** The other hosts that should start a replica: since when, and how many replicas they had then. */
   #turns = new Map<string, { sinceMs: number; replicas: number }>()
   readonly #passedOver = new Set<string>()
 

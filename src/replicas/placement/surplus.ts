@@ -13,7 +13,7 @@ const MARK_DELAY_MS = 1_000
 const ASK_AGAIN_MS = 500
 /** After this many asks, which take 10 s, the announcement of a silent host counts as its answer. */
 const ASKS_MAX = 20
-/** A drain that is still blocked then is tried less often. */
+/** The longer pause between asks after `ASKS_MAX`, while the drain is still blocked. */
 const ASK_AGAIN_LATE_MS = 2_000
 
 interface Round {

@@ -1,4 +1,4 @@
-/** The things that placement decides by, and what it asks for. */
+/** The input of placement, and the effects that it returns. */
 import {
   type BalancerView,
   emptyLocalReplicas,
@@ -8,7 +8,7 @@ import {
 
 /** A replica on this host. */
 export interface Replica {
-  /** `web`, `web-2` … */
+  /** The replica's name on its host, such as `web` or `web.2`. */
   readonly name: string
   /**
    * `restarting`: the replica has crashed or could not start, and the supervisor tries again.
@@ -23,9 +23,9 @@ export interface OwnService
   readonly name: string
   /** The number of the last complete deploy. 0: none. */
   readonly deploy: number
-  /** How many more replicas the host can start now. */
+  /** The number of further replicas that the host can start now. */
   readonly capacity: number
-  /** See `LocalReplicas`. Default 0. */
+  /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
   readonly took?: number
   /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */
   readonly isDeploying?: boolean
@@ -36,7 +36,7 @@ export interface OwnService
   readonly replicas: readonly Replica[]
 }
 
-/** All that this host knows at one moment. */
+/** This host's knowledge of itself and of the ring at one moment. */
 export interface World {
   readonly self: string
   readonly services: readonly OwnService[]
@@ -47,16 +47,16 @@ export interface World {
   readonly expectsPeers: boolean
 }
 
-/** Why a replica starts or stops. */
+/** The reason why a replica starts or stops. */
 export type Cause =
   | { readonly code: 'too-few' | 'too-many'; readonly desired: number }
   | { readonly code: 'host-lost' | 'host-drained' | 'host-outdated'; readonly host: string }
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
 
 export type Effect =
-  /** The next `World` must have one more replica, in the state `starting`. */
+  /** Starts a replica. The next `World` must have it, in the state `starting`. */
   | { readonly kind: 'start'; readonly service: string; readonly cause: Cause }
-  /** Drains the replica if it serves. In the next `World` it must be `stopping`, or gone. */
+  /** Stops a replica, and drains it first if it serves. In the next `World` it must be `stopping`, or gone. */
   | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
   /**
    * Asks nodes directly for their current local replicas. Each answer goes to `Placement.answered`.

@@ -97,12 +97,12 @@ export function lossesIn(
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
 }
 
-/** A server that fails its checks again and again is ejected for minutes. */
+/** True if the server is down or ejected. A server that fails its checks again and again is ejected for minutes. */
 function isFailing(server: Server): boolean {
   return isDown(server) || server.reason?.code === 'ejected-flapping'
 }
 
-/** A new server is also `down`, until HAProxy has got it. */
+/** True if the server fails its checks. The state alone does not tell that: a new server is also `down`, until HAProxy has got it. */
 function isDown({ state, reason }: Server): boolean {
   return state === 'down' && reason?.also?.code !== 'not-placed' && reason?.also?.code !== 'maintenance'
 }

@@ -11,13 +11,13 @@ import { hasFixedPort, type ServiceSpec, type Supervisor } from '../../host/supe
 
 /** Measures the memory of this host. */
 export interface HostMemory {
-  /** Cheap enough for each decision. */
+  /** Returns the host's memory now. It is cheap enough for each decision. */
   now(): { readonly usedBytes: number; readonly totalBytes: number }
   /** Returns the memory of each running instance, by its name. */
   byInstance(): Promise<readonly { readonly name: string; readonly memoryBytes?: number | undefined }[]>
 }
 
-/** Why this host starts no replica of a service. `detail` is the engine's or the replica's own text. */
+/** The reason why this host starts no replica of a service. `detail` is the engine's or the replica's own text. */
 export interface Problem {
   readonly service: string
   readonly unschedulable: UnschedulableReason
@@ -27,9 +27,9 @@ export interface Problem {
 const MIB = 2 ** 20
 /** The memory of a replica that nobody has measured yet. The first one is measured 2 s after its start. */
 const UNKNOWN_BYTES = 256 * MIB
-/** If no replica runs anywhere, one is tried with this much, because an old measurement can be wrong. */
+/** The free memory that is enough for one replica if none runs anywhere. An old measurement can be wrong. */
 const FIRST_BYTES = 64 * MIB
-/** This much stays free for the system and for replicas that grow. */
+/** The part of the memory that stays free for the system, and for replicas that grow. */
 const RESERVE_SHARE = 0.05
 const RESERVE_BYTES_MAX = 512 * MIB
 
@@ -72,7 +72,7 @@ export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | un
   return template.mem_limit ?? Math.max(MIB, measuredBytes ?? UNKNOWN_BYTES)
 }
 
-/** Somebody may delete an image that no container uses, or the engine may stop. */
+/** The interval at which the image is checked again. Somebody may delete an image that no container uses, or the engine may stop. */
 const IMAGE_CHECK_MS = 30_000
 const IMAGE_RETRY_MS_MIN = 2_000
 

@@ -10,7 +10,7 @@ import type { SavedService } from './saved.ts'
 
 type Saved = Pick<SavedService, 'took' | 'complete' | 'isDeploying'>
 
-/** A new host may hear of the ring's last deploy for this long. */
+/** The time that a new host may need to hear of the ring's last deploy. */
 const NEW_MS = 30_000
 
 /** Returns the number for a new deploy. The time puts it above the numbers of hosts that the ring has forgotten. */

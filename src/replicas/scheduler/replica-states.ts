@@ -35,11 +35,11 @@ interface ReadyInstance {
  */
 export class ReplicaStates {
   readonly #deps: StatesDeps
-  /** By `Instance.id`. */
+  /** The ready instances, by `Instance.id`. */
   readonly #ready = new Map<string, ReadyInstance>()
   /** The names of the replicas that have served. */
   readonly #served = new Set<string>()
-  /** Why a replica has failed although it is ready. */
+  /** True if a replica has failed although it is ready, because balancers do not reach it. */
   isUnreachable = false
 
   constructor(deps: StatesDeps) {
@@ -136,5 +136,5 @@ export class ReplicaStates {
   }
 }
 
-/** A replica has two instances while it is replaced. The better state counts. */
+/** The states of a replica, the best first. A replica has two instances while it is replaced, and the better state counts. */
 const BEST_FIRST: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']

@@ -15,7 +15,7 @@ export type SavedService = z.output<typeof SavedService>
 
 /** The facts that a host cannot learn again from the ring at once. */
 export const SavedReplicas = z.object({
-  /** Wall clock. */
+  /** The time of the save, by the wall clock. */
   atMs: amount,
   placement: z.unknown(),
   hasKnownPeers: z.boolean(),

@@ -178,7 +178,7 @@ export class ScaledService {
     this.#image.stop()
   }
 
-  /** If all other hosts are gone or drained, a drain does not keep the service down. With `--force` it does. */
+  /** True if an operator has drained this host. Without `--force`, the drain does not count while all other hosts are gone or drained, so that the service stays up. */
   #isDrained(peers: readonly Peer[]): boolean {
     const { serf, drains } = this.#deps
     const { name, pool } = this.template
@@ -189,7 +189,7 @@ export class ScaledService {
     )
   }
 
-  /** Placement removes a replica that has failed, so its words are kept here. */
+  /** Remembers the text of a failed replica, because placement removes the replica itself. */
   #noteFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
     const failed = instances.find(({ state }) => state === 'backoff' || state === 'quarantined')
     if (failed?.failure !== undefined) {

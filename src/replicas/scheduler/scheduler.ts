@@ -136,7 +136,7 @@ export class Scheduler {
     this.#passes = new Listeners('scheduler', log)
   }
 
-  /** Never throws. */
+  /** Reads the saved state, and starts the scheduler. Never throws. */
   static async start(deps: SchedulerDeps, scope: Scope): Promise<Scheduler> {
     const { log, serf, peers, supervisor, overrides, path } = deps
     const file = new StateFile(path, SavedReplicas)
@@ -193,7 +193,7 @@ export class Scheduler {
     return this.#services.get(service)?.version.present(this.#deps.clock.wallMs()) ?? 0
   }
 
-  /** No replica moves by itself while any host announces a deploy. A complete deploy also ends the announcement. */
+  /** Announces that a deploy runs, or has ended. No replica moves by itself while any host announces one. A complete deploy also ends the announcement. */
   setDeploying(service: string, isDeploying: boolean): void {
     const version = this.#services.get(service)?.version
     if (version !== undefined) version.isDeploying = isDeploying
@@ -318,7 +318,7 @@ export class Scheduler {
     }
   }
 
-  /** Also tells placement if this host has slept, or has been cut off from all others. */
+  /** Returns the other members. Also tells placement if this host has slept, or has been cut off from all others. */
   #observePeers(): Peer[] {
     const { clock, serf } = this.#deps
     const self = serf.local().name
@@ -428,7 +428,7 @@ export class Scheduler {
     return own !== undefined && isHandingOver(own, stayingHosts(this.#peers, service))
   }
 
-  /** Without this, each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
+  /** Shortens the drains of replicas above `max`. Otherwise each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
   #keepBelowMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
     if (pool === undefined || scale === undefined) return
@@ -439,7 +439,7 @@ export class Scheduler {
     )
   }
 
-  /** A draining replica still uses capacity. This shortens its drain if a missing replica has no other place. A worker still ends its job. */
+  /** Shortens the drain of a replica if a missing replica has no other place, because a draining replica still uses capacity. A worker still ends its job. */
   #freeCapacityIfNeeded(): void {
     for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue

@@ -39,13 +39,13 @@ export const RANGES = ['10m', '1h', '24h', '7d'] as const
 
 /** The limits of the state that all hosts share. Agents with different limits would never agree. */
 export const STATE_LIMITS = {
-  /** An entry as JSON, with its key and its writer. */
+  /** The maximum size of an entry as JSON, with its key and its writer. */
   entryBytes: 1_024,
   values: 1_024,
-  /** One balancer can store a drain for each of 200 hosts, in two pools. */
+  /** The most values of one writer. With these, one balancer can store a drain for each of 200 hosts, in two pools. */
   valuesOfWriter: 512,
   tombstones: 512,
-  /** So many entries fit into the body of a request. */
+  /** The most entries that fit into the body of a request. */
   entriesInRequest: 50,
 } as const
 

@@ -16,10 +16,10 @@ const KEY_MS = {
   metrics: undefined,
   traefik: undefined,
 }
-/** The limit is for each kind and role, so that many links cannot push out the key of Prometheus. */
+/** The most keys of each kind and role. With one limit for all, many links could push out the key of Prometheus. */
 const KEYS_MAX = 100
 
-/** Only the key of a program has no end. */
+/** A key in the file. Only the key of a program never expires. */
 const StoredKey = z
   .object({
     hash: z.string(),
@@ -29,7 +29,7 @@ const StoredKey = z
     untilMs: z.number().optional(),
   })
   .refine(({ role, untilMs }) => isProgramRole(role) === (untilMs === undefined))
-/** A damaged entry does not spoil the others. */
+/** The file of the keys. A damaged entry does not spoil the others. */
 const StoredKeys = z
   .array(z.unknown())
   .transform(entries => entries.flatMap(entry => StoredKey.safeParse(entry).data ?? []))
@@ -95,7 +95,7 @@ export class Keys {
     return revoked
   }
 
-  /** Compares hashes, so the duration of the search tells nothing about a secret. */
+  /** Finds the key of a secret. It compares hashes, so the duration of the search tells nothing about a secret. */
   #find(kind: KeyReport['kind'], secret: string): StoredKey | undefined {
     const hash = hashOf(secret)
     return this.#valid(this.#keys).find(key => key.hash === hash && key.kind === kind)
@@ -117,7 +117,7 @@ export class Keys {
     return { ...reportOf(added), secret }
   }
 
-  /** Never throws, because a full disk must not lock the operator out. */
+  /** Replaces the keys, and saves them. Never throws, because a full disk must not lock the operator out. */
   async #replace(keys: readonly StoredKey[]): Promise<void> {
     this.#keys = keys
     try {

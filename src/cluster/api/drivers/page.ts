@@ -9,7 +9,7 @@ export interface Page {
   readonly policy: string
 }
 
-/** The build puts this code into `dist/chunks`. */
+/** The directory of the built files. The build puts this code into `dist/chunks`. */
 const DIST = import.meta.url.endsWith('.ts') ? '../../../../dist' : '..'
 const SCRIPT = /<script[^>]*>(.*?)<\/script>/s
 const STYLE = /<style[^>]*>(.*?)<\/style>/s
@@ -33,7 +33,7 @@ export async function readPage(): Promise<Page> {
   return { bodies: { br, gzip: gzipSync(identity), identity }, etag: `W/"${hashOf(html)}"`, policy }
 }
 
-/** Over plain HTTP, Chromium accepts brotli only from localhost. */
+/** Sends the page in an encoding that the browser accepts. Over plain HTTP, Chromium accepts brotli only from localhost. */
 export function sendPage(response: ServerResponse, { bodies, etag, policy }: Page): void {
   const { 'accept-encoding': accepted = '', 'if-none-match': known } = response.req.headers
   const headers = {

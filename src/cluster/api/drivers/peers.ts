@@ -42,11 +42,11 @@ const UPGRADE = { connection: 'upgrade', upgrade: 'muster' }
 const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as const
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
-/** The longest request, `GET /v1/logs`, waits up to 5 s. */
+/** The timeout of a request. The longest one, `GET /v1/logs`, waits up to 5 s. */
 export const ASK_TIMEOUT_MS = 9_000
 /** The default of a route's `answerBytesMax`. */
 const ANSWER_BYTES_MAX = 16 * 1024
-/** Node's server closes an idle connection after 5 s. The client must be first. */
+/** The time after which the client closes an idle connection. It must be first, and Node's server closes after 5 s. */
 const IDLE_MS_MAX = 4_000
 
 /**
@@ -60,7 +60,7 @@ export async function startPeerApi(
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
-  /** A client can offer several identities. The handshake proves the last one that was asked for. */
+  /** Tells for each connection whether it has proved the balancer key. A client can offer several identities, and the handshake proves the last one that was asked for. */
   const isBalancer = new WeakMap<object, boolean>()
   const server = createServer({
     ...TLS,
@@ -97,7 +97,7 @@ export async function startPeerApi(
 export class PeerClient implements Disposable {
   readonly #ring: RingKeys
   readonly #clock: Clock
-  /** No session is resumed, so each connection proves the key. */
+  /** The pool of connections. No TLS session is resumed, so each connection proves the key. */
   readonly #connections = new Agent({
     keepAlive: true,
     maxFreeSockets: 1,

@@ -2,7 +2,7 @@ import type { IncomingMessage } from 'node:http'
 import { ApiResponseError } from '../errors.ts'
 import type { Received } from '../respond.ts'
 
-/** With all 512 connections of a server, the bodies take 32 MiB. */
+/** The maximum size of a request's body. With all 512 connections of a server, the bodies take 32 MiB. */
 const BODY_BYTES_MAX = 64 * 1024
 
 /** Reads the first line of a request. Node throws away a body that nobody reads, once the answer is sent. */
@@ -12,7 +12,7 @@ export function receive(request: IncomingMessage): Received {
   return { method: request.method ?? '', path, query, readBody: () => readJson(request) }
 }
 
-/** The server's `requestTimeout` limits the time. */
+/** Reads the body as JSON. The server's `requestTimeout` limits the time. */
 function readJson(request: IncomingMessage): Promise<unknown> {
   return new Promise((resolve, reject) => {
     const chunks: Buffer[] = []

@@ -12,10 +12,10 @@ export interface ProcessorTimes {
 
 /** /proc counts in ticks of 1/100 s on all processors that Node supports. */
 const TICK_MS = 10
-/** Each thread is one more file. On a busy host all working threads wait, so some of them are enough. */
+/** The most threads whose wait is read, because each is one more file. On a busy host all working threads wait, so a sample is enough. */
 const THREADS_MAX = 64
 const CGROUPS = '/sys/fs/cgroup'
-/** Listening sockets come first in their table. This is room for about 200 of them. */
+/** The part of the socket table that is read. Listening sockets come first in it, and about 200 of them fit. */
 const SOCKET_TABLE_BYTES_MAX = 32_768
 
 export function readTimes(pids: readonly number[]): ProcessorTimes {
@@ -100,7 +100,7 @@ function readText(path: string): string {
   return attempt('', () => readFileSync(path, 'utf8'))
 }
 
-/** A process can end at any time, and a kernel can lack a file. */
+/** Returns `fallback` if `read` throws. A process can end at any time, and a kernel can lack a file. */
 function attempt<T>(fallback: T, read: () => T): T {
   try {
     return read()

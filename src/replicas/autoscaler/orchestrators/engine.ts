@@ -4,7 +4,7 @@ import type { ScalingAlert } from '../sentences.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000
-/** One look may fail, for example while the engine elects a leader. */
+/** The number of failed reads of the engine that raise no alert. One may fail, for example while the engine elects a leader. */
 const QUIET_FAILURES = 1
 /** Argo CD and Flux put their number back within this time. A later change is a deploy, or an operator. */
 const REVERT_MS = 180_000
@@ -23,9 +23,9 @@ export class EngineOrchestrator implements Orchestrator {
   #state: WorkloadState | undefined
   #failures = 0
   #problem = ''
-  /** Infinite during a look. */
+  /** The time at which the engine's replicas are read next. It is infinite during a read. */
   #lookAtMs = 0
-  /** Rises when a call ends. A look that has begun before may have the old number. */
+  /** Counts the calls that have ended. A read that has begun before a call ended may return the old number. */
   #calls = 0
   #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
   #reverts = 0
@@ -71,7 +71,7 @@ export class EngineOrchestrator implements Orchestrator {
     this.#lastSet = { replicas, atMs: this.#clock.nowMs(), wasRaise: replicas > state.replicas }
   }
 
-  /** Another balancer makes the calls now. Its changes undo nothing. */
+  /** Notes that another balancer makes the calls now, so that its changes do not count as reverts. */
   yieldTurn(): void {
     this.#lastSet = undefined
   }

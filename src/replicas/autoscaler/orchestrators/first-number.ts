@@ -1,6 +1,6 @@
-/** A balancer that has run before joins the members that it knows, within this time. */
+/** The time in which a balancer that has run before joins the members that it knows. */
 const QUIET_MS = 3_000
-/** A new balancer must wait until the servers find it. Each one tries at least every 30 s. */
+/** The time in which the servers find a new balancer. Each server tries at least every 30 s. */
 const SEARCH_MS = 35_000
 
 /**
@@ -28,7 +28,7 @@ export class FirstNumber {
     return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
-  /** An engine has told its number. Only the other balancers may still be unknown. */
+  /** Takes the number of replicas that an engine has told. Only the other balancers may still be unknown then. */
   take(replicas: number, nowMs: number): void {
     this.#number = replicas
     this.#endMs = Math.min(this.#endMs, nowMs + QUIET_MS)

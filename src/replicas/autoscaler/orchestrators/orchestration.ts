@@ -52,7 +52,7 @@ interface Pool {
   scale: PoolScale
   readonly first: FirstNumber
   readonly calls: PoolCalls
-  /** Only without `scale.command`. */
+  /** The orchestrator for a container engine. It is undefined if the pool has `scale.command`. */
   engine?: EngineOrchestrator | undefined
   /** The engine's number at the last pass. */
   engineReplicas?: number | undefined
@@ -83,7 +83,7 @@ export class Orchestration {
     this.#timer = new TickTimer(deps.clock, () => this.#pass())
   }
 
-  /** Never throws. */
+  /** Reads the saved numbers, and starts to follow the pools. Never throws. */
   static async start(deps: OrchestrationDeps, scope: Scope): Promise<Orchestration> {
     const orchestration = new Orchestration(deps)
     const saved = await orchestration.#file.read().catch((failure: unknown) => {
@@ -268,7 +268,7 @@ function wantedBy({ tags }: SerfMember, pool: string): number {
   return balancerViewIn(tags)?.wanted.get(pool) ?? 0
 }
 
-/** A server that is drained still exists. So a call would not replace it. */
+/** True if the server exists, even if it is drained. A call would not replace a drained server. */
 function isPresent({ state, liveness }: ServerStatus): boolean {
   return state === 'ready' || (state === 'drain' && liveness === 'alive')
 }

@@ -1,4 +1,4 @@
-/** Somebody else who runs the replicas of one pool. The servers come into the pool as any others do. */
+/** An external system that runs the replicas of one pool. Its servers come into the pool as any others do. */
 export interface Orchestrator {
   /**
    * Asks for this number of replicas in all, so a second call with the same number does no harm.

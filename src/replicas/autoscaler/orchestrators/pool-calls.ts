@@ -2,7 +2,7 @@ import type { Caller } from '../../../cluster/tags/index.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { CallSchedule } from './call-schedule.ts'
 
-/** All that a balancer knows about one pool at one moment. */
+/** A balancer's view of one pool at one moment. */
 export interface PoolView {
   /** How many replicas should run. */
   readonly desired: number
@@ -10,7 +10,7 @@ export interface PoolView {
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
   readonly others: readonly Caller[]
-  /** Only with an engine, which tells its number. `isHeld`: no call may be made now. */
+  /** The engine's own number of replicas, if the orchestrator is an engine. `isHeld`: no call may be made now. */
   readonly engine?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
     | undefined
@@ -20,9 +20,9 @@ export interface PoolView {
 const FAILURES_PER_RANK = 2
 /** A new caller waits until the others have heard of it, and it has heard of their last call. */
 const TAKEOVER_MS = 1_000
-/** Machines can take this long to start. */
+/** The time after which missing servers raise an alert. Machines can take this long to start. */
 const MISSING_MS_MAX = 300_000
-/** A balancer that no longer calls cannot see that its command works again. So its alert ends by itself. */
+/** The time after which the alert about a failed call ends by itself. A balancer that no longer calls cannot see that its command works again. */
 const OLD_FAILURE_MS = 3_600_000
 
 /** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
@@ -44,7 +44,7 @@ export class PoolCalls {
     this.#self = self
   }
 
-  /** This balancer, as the others must see it. */
+  /** The state that this balancer announces to the other callers. */
   get own(): Caller {
     const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
     // A single balancer need not gossip each call.
@@ -98,7 +98,7 @@ export class PoolCalls {
     this.#lastFailure = problem === undefined ? undefined : { replicas, problem, atMs: nowMs }
   }
 
-  /** The operator has changed the command. The new one is called at once. */
+  /** Forgets the earlier calls after the operator has changed the command, so that the new command is called at once. */
   reset(): void {
     this.#failures = 0
     this.#lastFailure = undefined
