@@ -50,9 +50,9 @@ export class NodeTags {
   #specs: readonly ServiceSpec[]
   /** Maps the name of a draining service to its `Instance.id`. */
   readonly #draining = new Map<string, string>()
-  /** The same for services that still run, but are no longer announced. */
+  /** Maps the name of a service that still runs, but is no longer announced, to its `Instance.id`. */
   readonly #withdrawn = new Map<string, string>()
-  /** The same for services that are being stopped, but still take new requests. */
+  /** Maps the name of a service that is being stopped, but still takes new requests, to its `Instance.id`. */
   readonly #undrained = new Map<string, string>()
   /** Ready servers in containers that others have started. */
   #containers: readonly ServiceEndpoint[] = []
@@ -237,7 +237,7 @@ export class NodeTags {
     return this.#doFitWith(tags, []) ? tags : needed
   }
 
-  /** The local replicas come first, because they are set first. Leaves out a part that does not fit, and logs that once. */
+  /** Returns the tags with the parts about replicas that fit. The local replicas come first, because they are set first. Logs once that a part is left out. */
   #withFittingScaleTags(): Tags {
     let tags: Tags = { ...this.#ownTags, ...(this.#deps.feedsTraefik && { [TRAEFIK_TAG]: '1' }) }
     for (const part of this.#scaleTags.values()) {
@@ -257,7 +257,7 @@ export class NodeTags {
     return Object.assign({}, ...this.#scaleTags.values()) as Tags
   }
 
-  /** Services come first. Containers are left out if the tags would be too long. */
+  /** Returns the containers that fit into the tags. Services come first. */
   #fittingContainers(): OwnEndpoint[] {
     const ownTags = this.#tagsWithoutPools()
     const fitting: ServiceEndpoint[] = []
@@ -315,7 +315,7 @@ export function assertTagsFit(
   }
 }
 
-/** A service with `scale` counts with its tag `scale.<name>` and two endpoints. */
+/** Returns the longest tags that these services can need. A service with `scale` counts with its tag `scale.<name>` and two endpoints. */
 function longestTags(
   ownTags: Tags,
   services: readonly ServiceSpec[],

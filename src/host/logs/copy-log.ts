@@ -16,7 +16,7 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   readonly after: string
   /** Keeps the position for the next agent, when the sink has the lines before it. It must not reject. */
   readonly savePosition?: (position: string) => Promise<void>
-  /** Hears of each attempt to copy a page, also an empty one. */
+  /** The listener for each attempt to copy a page, also an empty one. */
   readonly onAttempt: (attempt: Attempt) => void
   /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
   readonly random?: Random
@@ -122,7 +122,7 @@ class Deadline implements Disposable {
     else stop.addEventListener('abort', this.#onStop)
   }
 
-  /** After the stop, it ends in time also if the write ignores its signal, as one to a disk that hangs does. */
+  /** Runs a write with a timeout. After the stop, the call ends in time even if the write ignores its signal, as a write to a disk that hangs does. */
   async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()
     const { signal } = (this.#write = new AbortController())

@@ -4,7 +4,7 @@ export const LINE_BYTES_MAX = 16_384
 const LF = 0x0a
 
 export interface Line {
-  /** Without the line end, which is LF or CRLF. Invalid UTF-8 is replaced by U+FFFD. */
+  /** The line without its end, which is LF or CRLF. Invalid UTF-8 is replaced by U+FFFD. */
   readonly text: string
   /** Length in the file, with the line end. */
   readonly bytes: number

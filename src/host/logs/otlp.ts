@@ -22,7 +22,7 @@ export function toOtlp(records: readonly LogRecord[]) {
   return { resourceLogs: [...logs.values()].map(resourceLogs) }
 }
 
-/** Loki makes a stream for each instance, and refuses lines far behind the newest of a stream. So each log has its own id. */
+/** Returns an id of its own for each log. Loki makes a stream for each instance, and refuses lines far behind the newest of a stream. */
 function instanceId({ host, dataset, service, instance }: LogRecord): string {
   return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
 }
@@ -40,7 +40,7 @@ function resourceLogs(records: readonly LogRecord[]) {
   }
 }
 
-/** The severity of a service's line is not known, so the record has none. */
+/** Converts a record to OTLP. The severity of a service's line is not known, so its record has none. */
 function logRecord(record: LogRecord) {
   const [severityNumber, severityText] = SEVERITIES[record.severity ?? -1] ?? []
   const timeUnixNano = `${Math.max(1, Math.floor(record.atMs))}000000`
@@ -78,7 +78,7 @@ function requestAttributes(request: RequestFields): Attributes {
   }
 }
 
-/** OTLP writes integers of 64 bits as text. */
+/** Converts attributes to OTLP, which writes integers of 64 bits as text. */
 function toAttributes(attributes: Attributes) {
   const list = []
   for (const key in attributes) {

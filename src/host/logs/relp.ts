@@ -2,13 +2,13 @@
 import { quoteLine } from '../../base/tools/index.ts'
 
 const OFFERS = 'relp_version=0\nrelp_software=muster\ncommands=syslog'
-/** So many messages can be on their way without an answer. */
+/** The most messages that can be on their way without an answer. */
 const WINDOW = 1_024
 const ANSWER_BYTES_MAX = 4_096
 /** The number, the command and the length of the data. Without data, a newline follows at once. */
 const HEADER = /(\d{1,9}) ([a-z]{1,32}) (\d{1,9})(?: |(?=\n))/y
 const HEADER_LENGTH_MAX = 53
-/** Numbers have nine digits. A new session begins long before they wrap around. */
+/** The message number at which a new session begins, long before the nine digits wrap around. */
 const NUMBER_MAX = 900_000_000
 
 /** A server has made a mistake, or has refused. The message follows its address in a sentence. */
@@ -36,7 +36,7 @@ export class RelpSession {
     return this.#frame('open', OFFERS)
   }
 
-  /** Call it only while `isConfirmed`. @returns the text to send now */
+  /** Frames messages. Call it only while `isConfirmed`. @returns the text to send now */
   send(messages: readonly string[]): string {
     this.#waiting = messages
     this.#sent = 0

@@ -4,16 +4,16 @@ import type { LogLine } from './sink.ts'
 
 const INFORMATION = 6
 const LOCAL0 = 16
-/** By default, rsyslog cuts a message at 8,096 bytes. */
+/** The maximum size of a message. By default, rsyslog cuts a message at 8,096 bytes. */
 const MESSAGE_BYTES_MAX = 8_000
 /** Room for the name of the fields, ` part="100/100"`, and the characters around them. */
 const FRAME_BYTES = 40
 /** With these limits, the fields leave more than 1,000 bytes of each message for the text. */
 const FIELD_BYTES_MAX = 256
 const ID_BYTES_MAX = 512
-/** Muster has no enterprise number. RFC 5612 reserves this one for examples. */
+/** The name of the structured data. Muster has no enterprise number. RFC 5612 reserves this one for examples. */
 const FIELDS_NAME = 'muster@32473'
-/** rsyslog writes a tab as `#011`, and then cuts what is too long. */
+/** The bytes that a control character counts for. rsyslog writes a tab as `#011`, and then cuts what is too long. */
 const ESCAPE_BYTES = 4
 
 /** @param facility 0 to 23 */
@@ -62,7 +62,7 @@ export function toSyslogMessages(records: readonly LogRecord[]): string[] {
   return messages
 }
 
-/** In a burst, most lines have the header of the line before. Making it again doubled the time for a message. */
+/** True if two records have the same header, as most in a burst do. Making the header again doubled the time for a message. */
 function hasSameHeader(a: LogRecord, b: LogRecord | undefined): boolean {
   const isSameLog = a.host === b?.host && a.dataset === b.dataset && a.service === b.service
   return isSameLog && a.instance === b.instance && a.atMs === b.atMs && a.severity === b.severity
@@ -74,7 +74,7 @@ function headerOf(record: LogRecord): string {
   return `${priorityOf(LOCAL0, record)}1 ${new Date(record.atMs).toISOString()} ${names}`
 }
 
-/** A name has no slash, because many servers make a path of it. */
+/** Makes a valid name for the header. It has no slash, because many servers make a path of it. */
 function nameOf(name: string, lengthMax: number): string {
   return name.slice(0, lengthMax).replace(/[^\w.:@-]|^\./g, '_') || '-'
 }

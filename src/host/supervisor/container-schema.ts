@@ -8,7 +8,7 @@ const argv = z.union(
   'takes a command line, or a list of a program and its arguments',
 )
 
-/** `[IP:][PORT:]CONTAINER_PORT[/udp]`. */
+/** Matches a published port: `[IP:][PORT:]CONTAINER_PORT[/udp]`. */
 const PORT = /^(?:(?:(\d+(?:\.\d+){3}|\[[\da-f:]+\]):)?(\d{1,5})?:)?(\d{1,5})(?:\/(tcp|udp))?$/i
 const PORT_RULE = 'takes a port of the container, or HOST_PORT:CONTAINER_PORT'
 
@@ -21,7 +21,7 @@ export interface PortMapping {
   readonly protocol: 'tcp' | 'udp'
 }
 
-/** The engine would publish a port with a wrong address on all addresses. */
+/** True for a valid port mapping. The address is checked, because the engine would publish a port with a wrong address on all addresses. */
 function isPortMapping(written: string): boolean {
   const [, ip, outside = '1', inside] = PORT.exec(written) ?? []
   const isAddress = ip === undefined || isIPv4(ip) || isIPv6(ip.slice(1, -1))
@@ -40,7 +40,7 @@ const portMapping = z
     }
   })
 
-/** `SOURCE:TARGET[:ro]`. A source that begins with a dot is relative to the configuration file. */
+/** A volume: `SOURCE:TARGET[:ro]`. A source that begins with a dot is relative to the configuration file. */
 const volume = line
   .regex(
     /^(?:\w[\w.-]*|\.{0,2}\/[^:]*|\.{1,2}):\/[^:]+(?::[a-zA-Z,]+)?$/,

@@ -1,4 +1,4 @@
-/** Which ends of a service are failures, and after which ones it is not started again. */
+/** Decides which ends of a service are failures, and after which ones it is not started again. */
 import type { ServiceReason } from './reason.ts'
 
 /** Exit statuses, and names of signals. */
@@ -10,7 +10,7 @@ interface EndSettings {
   readonly stop_on?: Ends | undefined
 }
 
-/** The list of systemd, but without SIGPIPE. Its services ignore that signal, so they never end by it. */
+/** The ends that count as a success: systemd's list, but without SIGPIPE. Its services ignore that signal, so they never end by it. */
 const SUCCESS: Ends = [0, 'SIGHUP', 'SIGINT', 'SIGTERM']
 
 /** False for a service that is restarted after each end. */

@@ -3,17 +3,17 @@ import type { ServiceReason } from './reason.ts'
 /** Matches `TypeError: …`, `panic: …`, `[emerg] …`, `level=fatal` and so on, but not `0 errors`. */
 const ERROR_NAME =
   /(?:[Ee]rror|[Ee]xception|[Ff]atal|panic|emerg|crit)(?: \[\w+\])?(?:[\])]|:(?!:))|(?:Error|Exception)$| panicked at |\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\b(?:level|lvl)=(?:erro?r?|fatal|crit|panic)/
-/** Words that name a cause, mostly those of the system's errors. */
+/** Matches words that name a cause, mostly those of the system's errors. */
 const CAUSE =
   /in use|not found|no such|denied|not permitted|refused|no space left|read-only file|too many open|syntax error|format error|out of memory|timed out|unreachable|does not exist|not known|undefined symbol|bad interpreter|segmentation fault|illegal instruction|^Killed$/i
 const FAILURE =
   /fail(?!over)|cannot|can't|could not|couldn't|unable|invalid|missing|unknown|unrecognized|unexpected|not set|is required|must (?:be|have|specify)|parameter null|unbound variable|^usage:|^set [A-Z_]{2,} to /i
-/** These lines only say that something has failed. The cause is in an earlier line. */
+/** Matches lines that only say that something has failed. The cause is in an earlier line. */
 const CONSEQUENCE =
   /exit(?:ed|ing)?\b|giving up|gave up|abort|terminat|shutting down|\*\*\*|^npm (?:ERR!|error)|(?:failed|unable) to (?:start|boot|run)\W*$|(?:startup|start|run|build|step|command) (?:has )?failed|could not create any/i
-/** The program has gone on after these lines. */
+/** Matches lines after which the program has gone on. */
 const HARMLESS = /\b(?:using (?:the )?default|falling back|ignor(?:ed|ing)|skipp(?:ed|ing)|continuing)/i
-/** The notes of a program. They explain no failure, and do not show that the program is well. */
+/** Matches the info and debug lines of a program. They explain no failure, and do not show that the program is well. */
 const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
 /** A line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
@@ -22,9 +22,9 @@ const LOGGED_ERROR =
   /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
 /** An IP address or a port, such as `localhost:5432`. */
 const ADDRESS = /\b\d{1,3}(?:\.\d{1,3}){3}\b|:\d{4,5}\b/
-/** A program gets these signals for its own faults. Others are sent by somebody else. */
+/** Matches the signals that a program gets for its own faults. Other signals are sent by somebody else. */
 const FAULT_SIGNAL = /^SIG(?:ABRT|BUS|FPE|ILL|SEGV|SYS|TRAP)$/
-/** A shell or an engine gives 128 plus the number of a signal: HUP, INT, KILL and TERM. */
+/** The exit statuses after HUP, INT, KILL and TERM. A shell or an engine gives 128 plus the number of the signal. */
 const SENT_SIGNAL_STATUSES = [129, 130, 137, 143]
 /** The words of a shell for a command that got one of these signals. */
 const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
@@ -112,7 +112,7 @@ function lastFailure(lines: readonly Line[]): Line | undefined {
   )
 }
 
-/** Python prints the cause of `raise … from` first. @returns undefined if `last` tells enough by itself */
+/** Finds the cause that the last error wraps. Python prints the cause of `raise … from` first. @returns undefined if `last` tells enough by itself */
 function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
   if (CAUSE.test(last.text) || !FAILURE.test(last.text)) return undefined
   const before = lines.filter(line => line.index < last.index && isUnindented(line))

@@ -31,7 +31,7 @@ export class StopTimes {
   /** True for a replica that stops because it hangs, or keeps failing. */
   #hasFailed = false
 
-  /** Set if the stop is not urgent. `hurry` aborts it. */
+  /** The signal of the grace period. It is set if the stop is not urgent, and `hurry` aborts it. */
   get gracePeriod(): AbortSignal | undefined {
     return this.#gracePeriod?.signal
   }

@@ -1,8 +1,8 @@
 import { stripVTControlCharacters } from 'node:util'
 
-/** Enough for a Java exception with many causes. */
+/** The most characters that are kept. They are enough for a Java exception with many causes. */
 const CHARS_MAX = 64 * 1024
-/** `shift` copies a very long array. With 65,536 empty lines, that blocked the agent for seconds. */
+/** The most lines that are kept. `shift` copies a very long array: with 65,536 empty lines, that blocked the agent for seconds. */
 const LINES_MAX = 4_000
 
 /** The last lines that one instance has written, without colours. */

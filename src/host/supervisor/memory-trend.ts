@@ -1,6 +1,6 @@
 /** Decides from samples of an instance's memory when the instance must be replaced. */
 
-/** `too-large`: it was near its limit right after its start and does not grow, so a successor would not help. */
+/** The state of an instance's memory. `too-large`: the instance was near its limit right after its start and does not grow, so a successor would not help. */
 export type MemoryVerdict = 'fits' | 'near-limit' | 'too-large'
 
 const NEAR_SHARE = 0.9

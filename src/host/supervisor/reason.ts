@@ -1,6 +1,6 @@
 import type { ReplaceCause } from './replacement.ts'
 
-/** Why a service is in its state. The agent makes a sentence from it. */
+/** The reason for a service's state. The agent makes a sentence from it. */
 export type ServiceReason = Cause & {
   /** The line of the service's output that explains its failure. */
   readonly line?: string
@@ -55,12 +55,12 @@ export interface ReadyAdvice {
   readonly host?: string
 }
 
-/** Why a check that has passed says little about the application. */
+/** The reason why a check that has passed says little about the application. */
 export type CheckLimit =
   | { readonly code: 'ready-redirect'; readonly location: string }
   | { readonly code: 'ready-http2'; readonly pool?: string | undefined }
 
-/** How a service's command `release` has ended. Only `release-done` is a success. */
+/** The result of a service's command `release`. Only `release-done` is a success. */
 export type ReleaseEnd =
   | { readonly code: 'release-done' | 'release-stopped' }
   | { readonly code: 'release-timeout'; readonly timeoutMs: number }

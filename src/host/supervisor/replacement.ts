@@ -1,4 +1,4 @@
-/** Why Muster replaces an instance that runs, but is not well. */
+/** The reasons why Muster replaces an instance that runs, but is not well. */
 
 export interface MemoryUse {
   readonly bytes: number
@@ -7,7 +7,7 @@ export interface MemoryUse {
   readonly lastedMs?: number | undefined
 }
 
-/** `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
+/** The reason for a replacement. `drainMs` is the longest wait for the instance's open requests, in place of `stop.drain`. */
 export type ReplaceCause =
   | (MemoryUse & { readonly code: 'memory-limit' })
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }

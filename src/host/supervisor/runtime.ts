@@ -13,7 +13,7 @@ export interface RuntimeDeps extends Deps {
 
 /** One run of a service: a process or a container. */
 export interface Instance {
-  /** Unique across all runs and agents. */
+  /** The id of the instance. It is unique across all runs and agents. */
   readonly id: string
   /** The id of the main process on this host. */
   readonly pid: number
@@ -29,7 +29,7 @@ export type RecordedState = Pick<ManagedService, 'wasReady' | 'mustRestart'>
 /** An instance that an earlier agent started. */
 export interface FoundInstance extends RecordedState {
   readonly instance: Instance
-  /** Set only if the service's specification has changed since the instance started. */
+  /** The specification that the instance started with. It is set only if that has changed since. */
   readonly outdatedSpec: ServiceSpec | undefined
   /** The port that the instance got for `port: auto`. */
   readonly port: number | undefined
@@ -37,7 +37,7 @@ export interface FoundInstance extends RecordedState {
 
 /** Starts, signals and watches the instances of one service, one at a time. */
 export interface Runtime {
-  /** How the last instance has ended while no agent ran, if `find` has learnt that. */
+  /** The end of the last instance, if it came while no agent ran, and `find` has learnt it. */
   readonly missedEnd?: ServiceReason | undefined
   /** Finds the instance that an earlier agent left running, and watches it. */
   find(): Promise<FoundInstance | undefined>

@@ -33,7 +33,7 @@ export const SIGNALS = [
   'SIGKILL',
 ] as const
 
-/** The kernel cuts arguments and variables at a NUL character. */
+/** A text without a NUL character, at which the kernel cuts arguments and variables. */
 const textWithoutNul = text.regex(/^[^\0]*$/, 'must not contain a NUL character')
 
 const ready = settings({

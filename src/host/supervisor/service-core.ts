@@ -5,7 +5,7 @@ import { RestartPolicy } from './restart-policy.ts'
 import type { ReadyAdvice, ServiceReason } from './reason.ts'
 import { readinessOf, saysWhenReady, type ServiceSpec } from './spec.ts'
 
-/** Only a `ready` service should get traffic. */
+/** The states of a service. Only a `ready` service should get traffic. */
 export type ServiceState =
   | 'stopped'
   | 'starting'
@@ -28,7 +28,7 @@ interface StopOptions {
   readonly drain?: boolean
   /** Time from the stop signal to SIGKILL, instead of `stop.timeout`. 0 kills at once. */
   readonly timeoutMs?: number | undefined
-  /** Default: the settings that the service was started with. */
+  /** The settings of the stop. Default: those that the service was started with. */
   readonly settings?: ServiceSpec['stop']
   /** True if a kill would not show that `stop.timeout` is too short. Default false. */
   readonly mayHang?: boolean
@@ -69,7 +69,7 @@ export class ServiceCore {
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
   #mayHang = false
-  /** Set when the time for a stop is over. A kill that an operator has forced does not count. */
+  /** The reason to report when the time for a stop is over. A kill that an operator has forced does not set it. */
   #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
@@ -182,19 +182,19 @@ export class ServiceCore {
     return effects
   }
 
-  /** The service has ended for good, perhaps under an earlier agent. */
+  /** Notes that the service has ended for good, perhaps under an earlier agent. */
   ended(reason: ServiceReason, output: readonly string[] = []): ServiceEffect[] {
     this.#failure = isSuccess(this.#spec.restart, reason) ? undefined : describeFailure(reason, output)
     return this.#enter('ended', this.#failure?.reason ?? reason)
   }
 
-  /** Does not restart the service that has ended. */
+  /** Gives up a service that has ended, so that it is not restarted. */
   giveUp(): ServiceEffect[] {
     if (this.#isRunning || (this.#state !== 'backoff' && this.#state !== 'starting')) return []
     return this.#enter('quarantined', this.#failure?.reason)
   }
 
-  /** A second call without `drain` ends the drain, and can shorten the timeout. */
+  /** Stops the service. A second call without `drain` ends the drain, and can shorten the timeout. */
   stop(
     nowMs: number,
     {
@@ -238,7 +238,7 @@ export class ServiceCore {
     return this.drained(nowMs)
   }
 
-  /** The drain has ended, successfully or not. */
+  /** Notes that the drain has ended, successfully or not. */
   drained(nowMs: number): ServiceEffect[] {
     return this.#isDraining ? this.#signal(nowMs) : []
   }
@@ -274,7 +274,7 @@ export class ServiceCore {
     return due.length === 0 ? undefined : Math.min(...due)
   }
 
-  /** A job whose status is lost may have succeeded, so an operator decides. A server is wanted in any case. */
+  /** True if the service may have done its work. A job whose status is lost may have succeeded, so an operator decides. A server is wanted in any case. */
   #mayBeDone(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec
     const isServer = (port ?? containerPort) !== undefined || hasAutoPort === true

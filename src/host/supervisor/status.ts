@@ -36,7 +36,7 @@ export interface ServiceStatus {
   readonly difference: Difference | undefined
   /** Set while this instance is replaced because it is not well. */
   readonly replaceCause?: ReplaceCause | undefined
-  /** Why the previous instance was replaced, if it was not well. */
+  /** The reason why the previous instance was replaced, if it was not well. */
   readonly replaced?: ReplaceCause | undefined
   /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
   readonly tooLarge?: MemoryUse | undefined
@@ -44,7 +44,7 @@ export interface ServiceStatus {
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
   readonly endpoint: ServiceEndpoint | undefined
-  /** Why the next instance cannot be prepared. */
+  /** The reason why the next instance cannot be prepared. */
   readonly successorProblem: string | undefined
   /** The last 20 lines of this instance, or of the last one if none runs. */
   readonly lastLines: readonly string[]

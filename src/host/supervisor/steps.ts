@@ -23,11 +23,11 @@ export interface ManagedService {
   readonly deferredSpec?: ServiceSpec | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
-  /** Why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
+  /** The reason why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
   readonly successorProblem?: string | undefined
 }
 
-/** `key` is that of a managed service. */
+/** One step towards the wanted services. `key` is that of a managed service. */
 export type Step =
   | { readonly kind: 'start' | 'stop' | 'remove'; readonly key: string }
   /** Starts a new instance beside the outdated one, which has another port. */
@@ -42,7 +42,7 @@ export type Step =
   /** The outdated service keeps running, at least until the `unready` services are ready. */
   | { readonly kind: 'wait-for-ready'; readonly key: string; readonly unready: readonly string[] }
 
-/** Why a service is outdated. `gone` means that it is no longer wanted. */
+/** The reason why a service is outdated. `gone` means that it is no longer wanted. */
 export type Difference = 'changed' | 'gone'
 
 /**

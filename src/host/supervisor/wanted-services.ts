@@ -13,7 +13,7 @@ export class WantedServices {
    */
   keepsRemoved = false
   readonly #configured = new Map<Owner, readonly ServiceSpec[]>()
-  /** The same lists with replicas in place of their templates. */
+  /** The wanted services of each owner, with replicas in place of their templates. */
   readonly #wanted = new Map<Owner, readonly ServiceSpec[]>()
   /** The names of the wanted replicas of all services with `scale`. */
   readonly #replicas = new Set<string>()

@@ -12,7 +12,7 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
   return split(command.replace(QUOTED, forShlex))
 }
 
-/** `shlex` would read `$'…'` as Bash does. Compose and `sh` keep that `$`. */
+/** Prepares a part of a command for `shlex`, which would read `$'…'` as Bash does. Compose and `sh` keep that `$`. */
 function forShlex(part: string): string {
   if (part === '$') return '\\$'
   return part.startsWith('"') ? inSingleQuotes(part) : part

@@ -2,7 +2,7 @@ import { RefusedError } from '../../cluster/api/index.ts'
 import { joinNames, messageOf } from '../../base/tools/index.ts'
 import { readEnvFiles, type ServiceSpec } from '../../host/supervisor/index.ts'
 
-/** The maximum length of a variable's name. The application can often write the file, so a name can be any text. */
+/** A variable's name is cut at this length. The application can often write the file, so a name can be any text. */
 const NAME_LENGTH_MAX = 64
 
 /** Reads the files of `env_file` again. @throws RefusedError if a file cannot be read */

@@ -97,7 +97,7 @@ export function lossesIn(
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
 }
 
-/** True if the server is down or ejected. A server that fails its checks again and again is ejected for minutes. */
+/** True if the server is down, or is ejected for minutes because it has failed its checks again and again. */
 function isFailing(server: Server): boolean {
   return isDown(server) || server.reason?.code === 'ejected-flapping'
 }

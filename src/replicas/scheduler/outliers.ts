@@ -20,7 +20,7 @@ interface OutlierDeps {
 
 const ANSWER_MS_MAX = 1_000
 const ASK_PAUSE_MS = 2_000
-/** The longest drain that a balancer can ask for. It has a limit, because any member can claim to be a balancer. */
+/** The most that a balancer's timeout may prolong a drain. It has a limit, because any member can claim to be a balancer. */
 const DRAIN_MS_MAX = 3_600_000
 
 /**

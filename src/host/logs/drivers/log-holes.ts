@@ -1,8 +1,8 @@
 import { readSync } from 'node:fs'
 
-/** File systems allocate and free only whole blocks. */
+/** The size of a block. File systems allocate and free only whole blocks. */
 export const BLOCK_BYTES = 4096
-/** Reading so many zeros takes about 2 ms. */
+/** The most bytes of one scan. Reading so many zeros takes about 2 ms. */
 const SCANNED_BYTES_MAX = 4 * 2 ** 20
 
 /**

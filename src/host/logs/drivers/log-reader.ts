@@ -123,7 +123,7 @@ export class LogReader implements Disposable {
     }
   }
 
-  /** The place of deleted lines reads as zeros. A line that only begins with some zeros follows a newline. */
+  /** Skips deleted lines, whose place reads as zeros. A line that only begins with some zeros follows a newline. */
   #skipDeleted(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)
     if (afterHole > begin || begin === 0 || this.#read(begin - 1, 1)[0] !== 0) return afterHole

@@ -21,9 +21,9 @@ import { LogTimes } from './log-times.ts'
 const READ_BYTES_MAX = 256 * 1024
 /** After reporting this many lines to the agent's log, the agent can do other work. */
 const READ_LINES_MAX = 2_000
-/** At the end of a service, the agent reports this much at once. Then it skips to the last lines. */
+/** The most output that the agent reports at once at the end of a service. Then it skips to the last lines. */
 const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
-/** With so many unread bytes, the agent only records times. Else a service could fill the disk faster than lines are reported. */
+/** The limits for a flood of output. With so many unread bytes, the agent only records times. Otherwise a service could fill the disk faster than lines are reported. */
 const FLOOD = { bytes: 32 * 2 ** 20, readBytesMax: 4 * 2 ** 20 }
 /** The file is watched and also polled, because inotify does not work on all file systems. */
 const POLL_MS = 250
@@ -313,7 +313,7 @@ export class LogTail {
     else ftruncateSync(this.#fd, 0)
   }
 
-  /** A rewrite keeps only the newest lines. While a sink lacks older ones, the file may grow to the limit for those. */
+  /** True while the rewrite must wait for a sink. A rewrite keeps only the newest lines. While a sink lacks older ones, the file may grow to the limit for those. */
   #mustWaitWithRewrite(size: number): boolean {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined || size - this.#times.begin > kept.bytesMax) return false

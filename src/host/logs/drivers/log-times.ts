@@ -18,7 +18,7 @@ export interface LogTime {
   readonly atMs: number
 }
 
-/** All records have the same length, so that the n-th one is found at once. */
+/** The length of a record. All have the same, so that the n-th one is found at once. */
 const RECORD_BYTES = 32
 /** The place of the time in a record. */
 const TIME = { begin: 17, end: 31 }

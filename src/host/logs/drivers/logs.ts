@@ -70,7 +70,7 @@ export function readLogs(directory: string, query: LogQuery): LogPage {
 
 /** Logs of services that are gone are kept for a week after their last line. */
 const KEEP_MS = 7 * 24 * 3_600_000
-/** A deployment can give each version of a service a name of its own. */
+/** The most logs of removed services that are kept. A deployment can give each version of a service a name of its own. */
 const GONE_LOGS_MAX = 20
 
 /**
@@ -116,7 +116,7 @@ function deleteLines(path: string): void {
   times.removeBefore(times.end)
 }
 
-/** A reader that was too slow gets a line in place of those that it has missed. */
+/** Yields the lines of a log. A reader that was too slow gets a line in place of those that it has missed. */
 function* linesWithGap(reader: LogReader, position: number): Generator<StoredLine> {
   const { begin } = reader
   if (position < begin) {

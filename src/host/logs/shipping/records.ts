@@ -6,7 +6,7 @@ import type { Content, HostLogs, OwnLine } from './host-logs.ts'
 import { AGENT_LOG, HISTORY } from './positions.ts'
 
 const WARNING = 4
-/** With three bytes for each character, a line still fits into `LINE_BYTES_MAX`. */
+/** The most characters of a line of the agent. With three bytes for each, the line still fits into `LINE_BYTES_MAX`. */
 const OWN_CHARACTERS_MAX = 5_000
 
 /** Makes the records of one generation of one log. */

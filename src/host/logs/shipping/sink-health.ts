@@ -2,7 +2,7 @@ import type { Deps } from '../../../base/tools/index.ts'
 import type { Attempt } from '../copy-log.ts'
 import type { SinkStatus } from '../record.ts'
 
-/** These warnings are shipped, too. Without a pause, a sink that refuses each of them would cause the next. */
+/** The pauses between warnings about a sink. The warnings are shipped, too, so without a pause each refused one would cause the next. */
 const WARNING_PAUSE_MS = { failure: 60_000, rejection: 3_600_000 }
 const PROBLEM_CHARACTERS_MAX = 500
 const CANNOT_SHIP =

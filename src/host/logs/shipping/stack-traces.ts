@@ -22,10 +22,10 @@ type Part =
 const RECORD_BYTES_MAX = 64 * 1024
 /** A line joins a record only if it was written so soon after the line before. Each last line of a log waits so long. */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
-/** The lines of an error's message can have any text. But they are written together. */
+/** The longest pause between the lines of an error's message. They can have any text, but they are written together. */
 const MESSAGE_PAUSE_MS_MAX = 50
 
-/** Output that looks like an endless stack trace must not wait for 64 KiB. */
+/** The longest time for which a stack trace is collected. Output that looks like an endless one must not wait for 64 KiB. */
 const TRACE_MS_MAX = 10_000
 
 const HEADING = /^.{0,200}(error|exception|critical|fatal|severe|warn|fail)/i
@@ -34,7 +34,7 @@ const ERROR =
   /^(Exception in thread |Unhandled exception\. |[\w.$]{0,200}(Error|Exception)( \[\w+\])?(:|$)|\S{1,300}:\d+:in .*\)$)/
 /** Java and .NET name the package, which the heading of another record does not begin with. */
 const QUALIFIED_ERROR = /^\w+\.[\w.$]{1,200}(Error|Exception)(:|$)/
-/** Loggers begin a record with a time, an address, a level, or JSON. */
+/** Matches the start of a logger's record: a time, an address, a level, or JSON. */
 const LOG_RECORD =
   /^(\W?\d+[-/:.]\d+[-/:.]\d|\{"|\w+=|[A-Z], \[|\W?(\w{3} ){1,2} ?\d+ \d\d:|\W?(trace|debug|info|notice|warn|warning|error|critical|fatal)\b)/i
 const NODE_SOURCE = /^(node:|file:|\/)\S{1,300}:\d+$/
@@ -42,7 +42,7 @@ const NODE_VERSION = /^Node\.js v\d/
 /** A frame of a stack trace in Java, Node, .NET, Ruby and PHP. */
 const FRAME = /^\s+at \S|^\tfrom \S+:\d|^Stack trace:$/
 const JAVA_CAUSE = /^Caused by: /
-/** Node prints the fields of an error in braces, and PHP numbers its frames. */
+/** Matches a line that continues a stack trace. Node prints the fields of an error in braces, and PHP numbers its frames. */
 const AFTER_FRAME = /^([ \t]|\}$|#\d+ )/
 const PYTHON = /^Traceback \(most recent call last\):$/
 const PYTHON_CHAIN =

@@ -12,9 +12,9 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
-/** The kernel takes about 2 MiB of variables. */
+/** The maximum size of an `env_file`. The kernel takes about 2 MiB of variables. */
 const BYTES_MAX = 2 ** 20
-/** The application's user can stop the reader by a signal, and the agent waits meanwhile. */
+/** The timeout of the reading process. The application's user can stop it by a signal, and the agent waits meanwhile. */
 const READ_MS_MAX = 3_000
 const NOBODY = 65_534
 
@@ -47,7 +47,7 @@ export function readEnvFile(path: string, user: string | undefined): string {
   )
 }
 
-/** An entry of root that others can change gives only the rights of its group. */
+/** Returns the identity with whose rights the file is read. An entry of root that others can change gives only the rights of its group. */
 function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)
     return findAccount(String(uid)) ?? { name: String(uid), uid, gid: NOBODY, groups: [NOBODY] }

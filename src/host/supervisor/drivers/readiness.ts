@@ -6,13 +6,13 @@ import type { ServiceSpec } from '../spec.ts'
 type ProbeResult = Awaited<ReturnType<typeof probe>>
 
 export interface Readiness extends ProbeResult {
-  /** Set if waiting is unlikely to help. */
+  /** Advice for the user. It is set if waiting is unlikely to help. */
   readonly advice?: ReadyAdvice
   /** Set if the check has passed, but has seen no page. */
   readonly limit?: CheckLimit
 }
 
-/** Answers that blame the request, with the setting that changes it. */
+/** Maps each HTTP status that blames the probe's request to the setting that changes the request. */
 const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   400: 'ready-other-host',
   401: 'ready-other-path',
@@ -22,7 +22,7 @@ const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   421: 'ready-other-host',
 }
 const LOCATION_LENGTH_MAX = 200
-/** Killed children of the last run may still have the port. */
+/** The wait for a port to become free. Killed children of the last run may still have the port. */
 const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**

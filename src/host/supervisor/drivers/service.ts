@@ -213,7 +213,7 @@ export class Service implements ManagedService {
     return verdict === 'near-limit'
   }
 
-  /** The ring has enough other replicas, so this one does not wait for the disruption budget. */
+  /** Marks this replica as surplus. The ring has enough other replicas, so it does not wait for the disruption budget. */
   markSurplus(urgency: Urgency): void {
     const mayWait = !this.mustRestart && this.replaceCause === undefined && !this.isSurplus
     this.#stopTimes.markSurplus(urgency, mayWait)
@@ -319,7 +319,7 @@ export class Service implements ManagedService {
     this.#apply(this.#core.ended(end.reason))
   }
 
-  /** With `never`, the end is noted while the service runs, because it may end while no agent runs. */
+  /** Saves that the service has ended. With `never`, it does so while the service runs, because the service may end while no agent runs. */
   #noteEnd(): void {
     const { spec, state } = this
     if (!mayEnd(spec.restart)) return
@@ -468,7 +468,7 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** The next agent completes a replacement like a restart. */
+  /** Saves the record for the next agent, which completes a replacement like a restart. */
   #saveRecord(): void {
     const mustRestart = this.mustRestart || this.replaceCause !== undefined
     this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })

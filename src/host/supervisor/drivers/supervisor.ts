@@ -76,11 +76,11 @@ export async function startSupervisor(
 }
 
 interface StopOptions {
-  /** Default: the services of all owners. */
+  /** The owner whose services stop. Default: all owners. */
   readonly owner?: Owner
   /** Time from the stop signal to SIGKILL, instead of `stop.timeout`. 0 kills at once. */
   readonly timeoutMs?: number
-  /** Default: no drain. */
+  /** Drains each service before it stops. Default: no drain. */
   readonly drainer?: Drainer | undefined
   /** Maximum time that services in traffic wait for their pool's disruption budget. Default 0. */
   readonly budgetWaitMs?: number
@@ -111,7 +111,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #waiters = new Set<() => void>()
   #drainer: Drainer | undefined
   #isScheduled = false
-  /** New services have failed, so the outdated ones keep running. */
+  /** True if new services have failed, so that the outdated ones keep running. */
   #isChangeBlocked = false
   #closing: Promise<void> | undefined
   #isClosed = false
@@ -476,7 +476,7 @@ export class Supervisor implements AsyncDisposable {
     await Promise.all(quick.map(({ spawning }) => spawning))
   }
 
-  /** An engine that hangs must not hold up the processes. */
+  /** Waits a limited time for the adoption of containers. An engine that hangs must not hold up the processes. */
   async #waitForEngine(adopted: Promise<unknown>): Promise<void> {
     const isAdopted = new AbortController()
     const timeout = sleep(this.#deps.clock, ENGINE_MS_MAX, isAdopted.signal).catch(() => undefined)
@@ -495,7 +495,7 @@ export class Supervisor implements AsyncDisposable {
     this.#reconcile()
   }
 
-  /** An earlier agent may have recorded two instances of a service, of which at least one has ended. */
+  /** Removes duplicate instances. An earlier agent may have recorded two instances of a service, of which at least one has ended. */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {
       const others = this.#othersOf(service)

@@ -18,7 +18,7 @@ const MAPPING_ERRORS = [
   'document_parsing_exception',
   'strict_dynamic_mapping_exception',
 ]
-/** An `illegal_argument_exception` is about the record only with these words. Else it is about the index. */
+/** Matches an `illegal_argument_exception` that is about the record. The others are about the index. */
 const MAPPING_WORDS = /immense term|Limit of total fields|^mapper \[/
 
 const Item = z.object({
@@ -68,7 +68,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     }
   }
 
-  /** A record whose fields do not fit the index goes again with only its time and text. */
+  /** Sends records. A record whose fields do not fit the index goes again with only its time and text. */
   async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
     const misfits = await this.#create(records, toEcs, signal)
     if (misfits[0] === undefined) return undefined
@@ -114,7 +114,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     return [...misfits, ...(await this.#create(late, toDocument, signal, nowMs))]
   }
 
-  /** Lines also go without a template. @throws only if the server is away or busy, or refuses the login */
+  /** Offers the index template. Lines are also sent without it. @throws only if the server is away or busy, or refuses the login */
   async #offerTemplate(index: string, signal: AbortSignal): Promise<void> {
     const { name, body } = indexTemplate(this.#index)
     const path = `/_index_template/${name}`
@@ -146,7 +146,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     }
   }
 
-  /** The server ignores all templates of the older kind for an index that has one of the newer kind. */
+  /** True if the index has a template of the older kind. The server would ignore that as soon as the index has one of the newer kind. */
   async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
     const answer = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
@@ -158,7 +158,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     )
   }
 
-  /** The agent's log is shipped, too. A warning for each page would cause the next page. */
+  /** Logs a warning only once. The agent's log is shipped, too, so a warning for each page would cause the next page. */
   #warnOnce(sentence: string, problem: string): void {
     if (!this.#warnings.has(sentence)) this.#log.warn({ sink: this.name, problem }, sentence)
     this.#warnings.add(sentence)
@@ -185,12 +185,12 @@ function timeAndText({ atMs, text }: LogRecord): object {
   return { '@timestamp': new Date(atMs).toISOString(), message: text }
 }
 
-/** With 409, the index has the record from an earlier request. */
+/** True if the index has the record. With 409, it has it from an earlier request. */
 function isStored({ status }: Item): boolean {
   return status === 200 || status === 201 || status === 409
 }
 
-/** The block of a full disk has the status 429, and ends by itself. */
+/** True if the index takes no records until an operator acts. The block of a full disk does not count: it has the status 429, and ends by itself. */
 function isClosed({ status, error }: Item): boolean {
   return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')
 }

@@ -9,17 +9,17 @@ import type { LogSink } from '../../sink.ts'
 
 type Settings = NonNullable<ShipSettings['file']>
 
-/** The group may read, as it may read other logs. */
+/** The mode of the file. The group may read, as it may read other logs. */
 const FILE_MODE = 0o640
 const DIRECTORY_MODE = 0o750
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
-/** Without O_NONBLOCK, opening a device could block for ever. */
+/** The flags for opening the file. Without O_NONBLOCK, opening a device could block for ever. */
 const OPEN_FLAGS = O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW | O_NONBLOCK
-/** The longest record takes fewer bytes as JSON. */
+/** The maximum length of a line. The longest record takes fewer bytes as JSON. */
 const LINE_BYTES_MAX = 2 ** 20
 /** So many bytes tell a line of Muster from other text: `{"@timestamp":"`, or the date. */
 const LINE_START_BYTES = 15
-/** A container can write its access log there. They are links, but only root can change them. */
+/** The standard streams, to which a container can write its access log. They are links, but only root can change them. */
 const STREAMS = ['/dev/stdout', '/dev/stderr']
 const NEWLINE = 0x0a
 
@@ -47,7 +47,7 @@ async function append(text: string, settings: Settings): Promise<void> {
   await appendIfItFits(lines, { ...settings, max_bytes: Number.POSITIVE_INFINITY })
 }
 
-/** An empty file takes any page. @throws the system's error. Then the file has none of the lines */
+/** Appends the lines if they fit into the file. An empty file takes any page. @throws the system's error. Then the file has none of the lines */
 async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Promise<boolean> {
   const file = await openLog(path)
   try {
@@ -107,7 +107,7 @@ async function readEnd(file: FileHandle, size: number, bytesMax: number): Promis
   return buffer.subarray(0, bytesRead)
 }
 
-/** Syncs, because the position is saved next. A full disk takes a part of the lines; that part is removed. */
+/** Appends the lines and syncs, because the position is saved next. If a full disk takes only a part of the lines, that part is removed. */
 async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
   try {
     await file.appendFile(lines)
@@ -118,7 +118,7 @@ async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): P
   }
 }
 
-/** Never makes the file longer: logrotate's `copytruncate` may have emptied it meanwhile. */
+/** Shortens the file. It never makes it longer, because logrotate's `copytruncate` may have emptied it meanwhile. */
 async function shorten(file: FileHandle, size: number): Promise<void> {
   if ((await file.stat()).size > size) await file.truncate(size)
 }

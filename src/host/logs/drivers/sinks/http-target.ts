@@ -17,16 +17,16 @@ import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
 import type { Rejected } from '../../sink.ts'
 
-/** A page of very short lines has 100,000 records. With their fields, they would be a request of 30 MB. */
+/** The most records of one request. A page of very short lines has 100,000 records. With their fields, they would be a request of 30 MB. */
 const BATCH_RECORDS_MAX = 2_000
 /** If a target refuses a single record of this length as too large, then its limit is at fault, and the record is kept. */
 const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
-/** The loop that calls a sink has a shorter deadline. */
+/** The timeout of a request. The loop that calls a sink has a shorter deadline. */
 const ANSWER_MS_MAX = 60_000
-/** An answer may have 2 KiB for each record of a batch. */
+/** The maximum size of an answer: 2 KiB for each record of a batch. */
 const ANSWER_BYTES_MAX = 4 * 2 ** 20
-/** Packages run their log servers as these users. */
+/** The users as which packages run their log servers. */
 const SERVER_USERS = ['elasticsearch', 'opensearch', 'otelcol', 'otelcol-contrib', 'loki', 'alloy']
 
 type Settings = Partial<
@@ -76,7 +76,7 @@ export class HttpTarget {
     return await this.ask({ ...request, method: 'POST', body, headers }, schema)
   }
 
-  /** While the target has asked for a pause, this sends nothing, and throws that answer again. */
+  /** Sends a request. While the target has asked for a pause, it sends nothing, and throws that answer again. */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
       throw this.#pause.failure
@@ -92,7 +92,7 @@ export class HttpTarget {
     }
   }
 
-  /** After the status 413, each half goes by itself. */
+  /** Writes a batch. After the status 413, each half is written by itself. */
   async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
     try {
       this.#confirm(records, await send(records))
@@ -113,7 +113,7 @@ export class HttpTarget {
     this.#rejected = { count: rejected.count + (this.#rejected?.count ?? 0), reason: rejected.reason }
   }
 
-  /** The header has seconds or a date. A date is compared with the target's own clock. */
+  /** Returns the pause in `Retry-After`. The header has seconds or a date. A date is compared with the target's own clock. */
   #retryAfterMs({ headers }: StatusError): number {
     const { 'retry-after': after = '', date = '' } = headers
     const ms = /^\d+$/.test(after)

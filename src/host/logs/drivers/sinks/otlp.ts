@@ -10,7 +10,7 @@ import { HttpTarget, hasStatus } from './http-target.ts'
 const PATH = '/v1/logs'
 
 const count = z.union([z.int().min(0), z.string().regex(/^\d+$/).transform(Number)]).nullish()
-/** Some receivers write the names as protobuf has them. */
+/** The receiver's report of refused records. Some receivers write the names as protobuf has them. */
 const PartialSuccess = z
   .object({
     rejectedLogRecords: count,
@@ -19,7 +19,7 @@ const PartialSuccess = z
     error_message: z.string().nullish(),
   })
   .nullish()
-/** The schema is strict, because another server's `{"status":"ok"}` is no confirmation. */
+/** The receiver's answer. The schema is strict, because another server's `{"status":"ok"}` is no confirmation. */
 const Answer = z
   .strictObject({ partialSuccess: PartialSuccess, partial_success: PartialSuccess })
   .optional()
@@ -43,7 +43,7 @@ export function otlpSink(
     return rejectedIn(value, records.length)
   }
 
-  /** Only 400 is final. After each other status, a setting or the receiver is at fault, so the lines are kept. */
+  /** Sends records. Only 400 is final. After each other status, a setting or the receiver is at fault, so the lines are kept. */
   async function send(
     records: readonly LogRecord[],
     signal: AbortSignal,

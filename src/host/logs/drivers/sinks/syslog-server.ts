@@ -23,7 +23,7 @@ type Settings = NonNullable<ShipSettings['syslog']>
  * backend, or TLS 1.3 that refuses the client certificate. Without this wait, they would swallow each page.
  */
 const REFUSAL_MS = 250
-/** Firewalls forget a connection that is silent for some minutes. */
+/** The pause before a TCP keepalive probe. Firewalls forget a connection that is silent for some minutes. */
 const KEEPALIVE_MS = 30_000
 const BATCH_RECORDS_MAX = 500
 const CLOSE_MS = 1_000
@@ -77,7 +77,7 @@ async function prepareConnect(
   }
 }
 
-/** After its first failure, a connection is not used again. */
+/** One connection to the server. After its first failure, it is not used again. */
 class Connection {
   readonly #socket: Socket
   readonly #server: SyslogServer
@@ -117,7 +117,7 @@ class Connection {
     }
   }
 
-  /** Says goodbye, because rsyslog logs an error for a session that only breaks off. */
+  /** Ends the session properly, because rsyslog logs an error for a session that only breaks off. */
   close(): void {
     if (this.#failure !== undefined) return
     this.#failure = new Error('the connection is closed')

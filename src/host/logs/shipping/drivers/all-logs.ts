@@ -18,7 +18,7 @@ import type { LogFiles } from './log-files.ts'
 
 const PAGE_BYTES = 256 * 1024
 const PART_BYTES_MIN = 8 * 1024
-/** One read of the journal reads a whole segment. So it is repeated only so often for records that are not there. */
+/** The pause before the journal is searched again for records that were not there. One read takes a whole segment. */
 const HISTORY_RETRY_MS = 5_000
 const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
 
@@ -119,7 +119,7 @@ export class AllLogs implements LogSource<LogRecord> {
     return this.#files.names().filter(log => takesLog(this.#filter, log))
   }
 
-  /** The bytes are an estimate, because the journal knows only the sizes of whole segments. */
+  /** Measures the backlog of the history. The bytes are an estimate, because the journal knows only the sizes of whole segments. */
   #historyBacklog(confirmed: Position | undefined, wallMs: number) {
     if (this.#history === undefined) return { bytes: 0, ms: 0 }
     const { records, next, bytes, more } = this.#history

@@ -134,7 +134,7 @@ export class SinkCopy {
     return { ...status, failure: { problem: `the log ${log} cannot be read`, forMs } }
   }
 
-  /** Never rejects: a full disk neither repeats a line nor delays the next one. */
+  /** Saves the position. Never rejects: a full disk neither repeats a line nor delays the next one. */
   async #save(position: string): Promise<void> {
     try {
       await savePosition(positionPath(this.#files, this.#sink.name), position)

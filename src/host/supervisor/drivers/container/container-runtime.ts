@@ -43,19 +43,19 @@ import { ContainerLog } from './container-log.ts'
 import { aliasesOf, createOptions, healthTestOf } from './create-options.ts'
 import { cgroupOf, watchCgroup } from './cgroup.ts'
 
-/** The agent and the service that a container belongs to. */
+/** The labels that name the agent and the service of a container. */
 const AGENT_LABEL = 'muster.agent'
 const SERVICE_LABEL = 'muster.service'
-/** Contains a record for the next agent, in case this one is killed before it has saved the file. */
+/** The label with a record for the next agent, in case this agent is killed before it has saved the file. */
 const RECORD_LABEL = 'muster.record'
-/** Stands for a process that has not started, or is not seen. 2 is the lowest pid of a valid record. */
+/** The placeholder for a process that has not started, or is not seen. 2 is the lowest pid of a valid record. */
 const NO_PROCESS: ProcessIdentity = { pid: 2, startTime: '', bootId: '' }
 
 /** After an error of the engine, the next try follows after this time. */
 const RETRY_MS = 500
 /** After the end of a container's output, the engine needs some milliseconds for its exit status. */
 const END_MS = 20
-/** The engine answers when the container has ended. */
+/** The timeout of a kill. The engine answers when the container has ended. */
 const KILL_MS_MAX = 10_000
 const HEALTH_PAUSE_MS = 1_000
 /** The engine's default for `healthcheck.timeout`. */
@@ -79,7 +79,7 @@ export class ContainerRuntime implements Runtime {
   readonly #released = new AbortController()
   #record: ProcessRecord | undefined
   #id: string | undefined
-  /** The containers of the last run are being removed. */
+  /** Resolves when the containers of the last run have been removed. */
   #cleaning: Promise<void> = Promise.resolve()
   #health: { readonly problem: string | undefined; readonly untilMs: number } | undefined
 
@@ -169,7 +169,7 @@ export class ContainerRuntime implements Runtime {
     return true
   }
 
-  /** A container has no such command. */
+  /** Does nothing, because a container has no command `finish`. */
   finish(): Promise<undefined> {
     return Promise.resolve(undefined)
   }
@@ -292,7 +292,7 @@ export class ContainerRuntime implements Runtime {
     return undefined
   }
 
-  /** Tries until the engine has sent the signal, or the container has ended. */
+  /** Sends a signal. It tries until the engine has sent it, or the container has ended. */
   async #kill(id: string, signal: NodeJS.Signals): Promise<void> {
     const { clock, log } = this.#deps
     const untilMs = signal === 'SIGKILL' ? clock.nowMs() + KILL_MS_MAX : Number.POSITIVE_INFINITY
@@ -376,7 +376,7 @@ function isMissing(failure: unknown): boolean {
   return failure instanceof EngineError && failure.status === 404
 }
 
-/** After a signal, a program's exit status is 128 and the signal's number. */
+/** Explains why a container has ended. After a signal, a program's exit status is 128 plus the signal's number. */
 function reasonOf({ ExitCode, OOMKilled }: InspectedContainer['State']): ServiceReason {
   if (OOMKilled) return { code: 'out-of-memory' }
   const signal = Object.entries(constants.signals).find(([, number]) => 128 + number === ExitCode)?.[0]

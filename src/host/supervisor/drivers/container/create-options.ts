@@ -3,7 +3,7 @@ import { wordsOf } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 
-/** The engine deletes older lines. Muster has copied them before, for `muster logs`. */
+/** The limits of the engine's own log. The engine deletes older lines, which Muster has copied before for `muster logs`. */
 const LOG_FILES = { 'max-size': '10m', 'max-file': '2' }
 
 /** Returns the body of `POST /containers/create`, in the engine's own names. */
@@ -42,7 +42,7 @@ export function createOptions(spec: ServiceSpec, labels: Readonly<Record<string,
   }
 }
 
-/** On a network of the user's own, other containers find the service by these names. `web.2` is no valid host name. */
+/** Returns the names by which other containers find the service on a network of the user's own. `web.2` is no valid host name. */
 export function aliasesOf({ name, replicaOf }: ServiceSpec): readonly string[] {
   return replicaOf === undefined ? [name] : [replicaOf, name.replace('.', '-')]
 }
@@ -62,7 +62,7 @@ interface PublishedPort {
   /** The port in the container, such as `80/tcp`. */
   readonly inside: string
   readonly ip: string
-  /** Empty: the engine chooses. */
+  /** The port of the host. If it is empty, the engine chooses one. */
   readonly port: string
 }
 
@@ -83,7 +83,7 @@ function publishedPorts(spec: ServiceSpec): PublishedPort[] {
   return [...others, forBalancers]
 }
 
-/** A port of the container can have several ports of the host. */
+/** Groups the published ports by the container's port, which can have several ports of the host. */
 function bindingsOf(ports: readonly PublishedPort[]): object {
   const bindings: Record<string, object[]> = {}
   for (const { inside, ip, port } of ports)

@@ -87,7 +87,7 @@ async function problemOf(
   }
 }
 
-/** The configuration was checked when it was loaded. But an earlier step may have given a directory to the user. */
+/** Checks a step again before it runs. The configuration was checked when it was loaded, but an earlier step may have given a directory to the user. */
 function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): string | undefined {
   const account = as_root && user !== undefined ? findAccount(user) : undefined
   if (account === undefined || account.uid === 0) return undefined
@@ -100,7 +100,7 @@ function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): stri
   )
 }
 
-/** A step of a killed agent may still run. Two migrations must not run at once, so it gets its time. */
+/** Takes the lock of the steps. A step of a killed agent may still run, and it gets its time, because two migrations must not run at once. */
 async function lockAfterLastStep(
   path: string,
   { timeout }: BeforeStep,

@@ -12,13 +12,13 @@ export interface Command {
   readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
 }
 
-/** The output is a file. Python would keep its lines in a buffer, and lose them at the stop. */
+/** The variables that each process gets. Its output is a file, so Python would keep its lines in a buffer, and lose them at the stop. */
 const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
-/** Enters the directory in the first argument, and runs the others. */
+/** A wrapper that enters the directory in its first argument, and runs the other arguments. */
 const IN_DIRECTORY = ['/bin/sh', '-c', 'cd -P -- "$1" && shift && exec "$@"', 'muster']
-/** `env` would take a program with `=` in its path for a variable. */
+/** A wrapper for a program with `=` in its path, which `env` would take for a variable. */
 const AS_PROGRAM = ['/bin/sh', '-c', 'exec "$0" "$@"']
-/** Node resets all signals in a child. A signal that a shell ignores stays ignored after `exec`. */
+/** A wrapper that ignores SIGPIPE. Node resets all signals in a child, but a signal that a shell ignores stays ignored after `exec`. */
 const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] as const
 
 /**

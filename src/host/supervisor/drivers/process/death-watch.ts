@@ -4,7 +4,7 @@ import { type Clock, isAlive, type ProcessIdentity, type Timer } from '../../../
 
 /** Pause between checks of /proc. One check takes 16 µs. */
 const POLL_MS = 100
-/** After the FIFO has closed, /proc can still show the process for some milliseconds. */
+/** The pause between checks after the FIFO has closed. /proc can still show the process for some milliseconds then. */
 const FAST_POLL_MS = 1
 const FAST_POLLS = 20
 

@@ -37,7 +37,7 @@ export async function runFinish(
   }
 }
 
-/** The first two arguments, as S6 gives them. */
+/** Returns the first two arguments of `finish`, as S6 gives them. */
 function statusOf(reason: ServiceReason): [string, string] {
   if (reason.code === 'killed') {
     const signals: Readonly<Record<string, number>> = constants.signals

@@ -34,9 +34,9 @@ import { shimCommand, startUnderShim } from './shim.ts'
 export interface ServicePaths {
   readonly record: string
   readonly lock: string
-  /** Locked while a step of `before` runs. */
+  /** The file that is locked while a step of `before` runs. */
   readonly stepLock: string
-  /** See `EndFile`. */
+  /** The path of the service's `EndFile`. */
   readonly end: string
   readonly log: string
   readonly fifo: string
@@ -130,7 +130,7 @@ export function stdoutPath({ stdoutLog }: ServiceSpec, { log }: ServicePaths): s
   return stdoutLog === undefined ? log : join(dirname(log), `${stdoutLog.name}.log`)
 }
 
-/** The kernel says "no such file" also of a script that is there, if its first line names no program. */
+/** Names a script's missing interpreter. The kernel says "no such file" also of a script that is there, if its first line names no program. */
 async function interpreterProblem(spec: ServiceSpec): Promise<string | undefined> {
   if (spec.user !== undefined) return undefined // root does not read a user's file
   const script = resolve(spec.cwd ?? '.', argvOf(spec)[0])

@@ -37,7 +37,7 @@ import { LogTail } from '../../../logs/index.ts'
 import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
 import { StopSignal } from './stop-signal.ts'
 
-/** FIFOs get the same limit as the unix sockets, which are in the same directory. */
+/** The maximum length of a FIFO's path. It is that of the unix sockets, which are in the same directory. */
 const PATH_BYTES_MAX = 96
 const CHILDREN_POLL_MS = 50
 const READY_BYTES_MAX = 2 ** 20
@@ -58,7 +58,7 @@ export class ProcessRuntime implements Runtime {
   readonly #tail: LogTail
   readonly #stdoutTail: LogTail | undefined
   #process: ProcessRecord | undefined
-  /** Set only if this agent started the process. */
+  /** The child process. It is set only if this agent started the process. */
   #child: ChildProcess | undefined
   #watch: DeathWatch | undefined
   /** The last signal that told the process to stop. Then it may end before its children. */
@@ -205,7 +205,7 @@ export class ProcessRuntime implements Runtime {
     return { instance: toInstance(record), wasReady, outdatedSpec, port, mustRestart }
   }
 
-  /** Only the parent of a process gets its exit status. */
+  /** Watches for the end of a process that is not this agent's child. Only the parent gets the exit status. */
   #watchWithoutStatus(identity: ProcessIdentity): void {
     const onDeath = () => this.#onExit({ code: 'exited', status: undefined })
     this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
@@ -218,7 +218,7 @@ export class ProcessRuntime implements Runtime {
     else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
   }
 
-  /** A shell or `npm start` dies of the stop signal. The application behind it gets the rest of `stop.timeout`. */
+  /** Handles the end of the main process. A shell or `npm start` dies of the stop signal, so the application behind it gets the rest of `stop.timeout`. */
   #onExit(reason: ServiceReason): void {
     try {
       if (!this.#isReleased && this.#stopSignal?.passOn(reason) === true) {
@@ -273,7 +273,7 @@ export class ProcessRuntime implements Runtime {
     }
   }
 
-  /** Children inherit the lock. @returns their pids */
+  /** Kills the processes that hold the service's lock, which children inherit. @returns their pids */
   #killLockHolders(): number[] {
     const pids = lockHolders(this.#paths.lock)
     for (const identity of pids.map(identify))

@@ -23,11 +23,11 @@ import type { RuntimeDeps } from '../../runtime.ts'
 /** Describes a process to the next agent, which can be another version of Muster. */
 export interface ProcessRecord extends ProcessIdentity {
   readonly version: 1
-  /** `RecordFile` adds this. */
+  /** The owner of the service. `RecordFile` adds it. */
   readonly owner?: Owner | undefined
   readonly specHash: string
   readonly ready: boolean
-  /** How to stop the process if its service is no longer configured. */
+  /** The signal that stops the process if its service is no longer configured. */
   readonly stopSignal: ServiceSpec['stop']['signal']
   readonly stopTimeoutMs: number
   readonly serves: ServiceEndpoint | null

@@ -18,9 +18,9 @@ import type { ServiceSpec } from '../../spec.ts'
  * So the shim catches these signals. It must not ignore them, because the service would inherit that.
  */
 const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
-/** The shell's own messages, such as "Killed", stay out of the log. The shell writes only into a file that exists. */
+/** The script of the shim. The shell's own messages, such as "Killed", stay out of the log. The shell writes only into a file that exists. */
 const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
-/** The child sends its pid, and runs the program when the agent has answered. So the agent sees even a short run. */
+/** The handshake of the child: it sends its pid, and runs the program when the agent has answered. So the agent sees even a short run. */
 const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
 
 /** Returns the beginning of a command that runs the rest of it under a shim. Its file descriptor 2 must be a socket. */
