@@ -14,7 +14,7 @@ export interface Component {
   alerts?(): readonly RaisedAlert[]
   /**
    * Runs before the services are drained and this node leaves the ring. Can be called twice.
-   * @param graceOver aborted when the part must not wait any longer, perhaps from the beginning
+   * @param graceOver aborted at the end of the grace period, when the part must not wait any longer, perhaps from the beginning
    */
   prepareToLeave?(graceOver: AbortSignal): void | Promise<void>
   /** Waits for open work after the services have ended, while this node is still in the ring. Can be called twice. */

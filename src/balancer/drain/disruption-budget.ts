@@ -10,7 +10,7 @@ const GRANT_MS = 5_000
 const ABSENCE_MS = 60_000
 
 /**
- * A balancer's disruption budget: it decides which servers may stop now, so that each pool keeps `min_servers`: of two last
+ * A balancer's disruption budget. It decides which servers may stop now, so that each pool keeps `min_servers`. Of two last
  * servers that want to stop, the second one waits until the first is back.
  */
 export class DisruptionBudget {

@@ -8,7 +8,7 @@ import { type Clock, systemClock } from '../../base/tools/index.ts'
 import { Syslog } from './syslog.ts'
 
 /** `close` waits a second for `logger`. A busy machine may need longer to start it. */
-const patient: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
+const longTimeouts: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
 
 /** Puts a `logger` that runs this script before all others in PATH. */
 function withLogger(script: string): string {
@@ -26,7 +26,7 @@ function withLogger(script: string): string {
 
 test('logger gets all lines with facility and Serf’s severity, and without date and level', async () => {
   const directory = withLogger('echo "$@" > "$0.args"; cat > "$0.lines"')
-  const syslog = new Syslog(16, { clock: patient })
+  const syslog = new Syslog(16, { clock: longTimeouts })
   const reasons: string[] = []
   syslog.onFailure = reason => reasons.push(reason)
   for (const level of [10, 20, 30, 40, 50])
@@ -57,7 +57,7 @@ test('a logger that ends at once is reported once, and the next one gets its lin
 test('a long line of a service cannot choose its own priority, and keeps its characters', async () => {
   const real = 'PATH=${PATH#*:} exec logger "$@" --no-act --socket-errors=off --stderr 2> "$0.sent"'
   const directory = withLogger(real)
-  const syslog = new Syslog(16, { clock: patient })
+  const syslog = new Syslog(16, { clock: longTimeouts })
   const msg = `${'<0>'.repeat(6_000)}${'é'.repeat(3_000)}`
   for (const service of ['a', 'ab', 'abc']) syslog.write(30, JSON.stringify({ service, msg }))
   await syslog.close()

@@ -1,7 +1,7 @@
 /** The things that hosts and balancers announce about replicas. `scale.ts` writes them into tags. This file imports nothing. */
 
 /**
- * Why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
+ * The reasons why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
  * and already carries twice its usual load.
  */
 export const UNSCHEDULABLE_REASONS = [

@@ -3,8 +3,9 @@ import { isBroken, type ReplaceCause } from './replacement.ts'
 import type { ServiceSpec } from './spec.ts'
 
 /**
+ * The urgency of a stop, which decides its timeouts.
  * - `failed`: the replica hangs, or keeps failing. `urgent`: it has an old version. Both have `stop.drain` and `stop.timeout`.
- * - `graceful`: an operator empties its host. Open requests are waited for.
+ * - `graceful`: an operator drains its host. Open requests are waited for.
  * - `unasked`: Muster evens out the hosts, or the number has fallen. Jobs and sticky clients are waited for, too.
  */
 export type Urgency = 'failed' | 'urgent' | 'graceful' | 'unasked'

@@ -12,6 +12,7 @@ const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
 const FORGET_MS = 1_800_000
 
 /**
+ * True if an instance that is not well may be replaced now.
  * A hung or failing instance waits for no other replica, but its own replica has a backoff. Replicas near their
  * `mem_limit` are replaced one at a time, and have no backoff, because a leak does not wait.
  * @param all the instances of this host

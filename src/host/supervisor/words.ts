@@ -19,6 +19,7 @@ function forShlex(part: string): string {
 }
 
 /**
+ * Rewrites a text in double quotes with single quotes.
  * In double quotes, `shlex` differs from shells and Compose. It keeps the backslash of `\$`, and it
  * drops backslashes from the part of the word before the quotes.
  */

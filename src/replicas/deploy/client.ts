@@ -47,6 +47,7 @@ const ROLLOUT_POLL_MS = 500
 const RELEASE_POLL_MS = 250
 
 /**
+ * The states that count towards `STALL_TIMEOUT_MS`.
  * In these states, nothing goes on by itself: another server has to come back, balancers do not
  * confirm the new instance, replicas are missing in the ring, or the agent does not answer.
  */

@@ -125,7 +125,8 @@ export class DeployJobs {
   }
 
   /**
-   * If two hosts want to begin in the same moment, the one whose name comes first does. It answers only
+   * Decides between two hosts that begin a deploy of the same service.
+   * The one whose name comes first wins. It answers only
    * when it has begun. The other one answers at once, and asks again before it begins.
    */
   async #meetRival(service: string, rival: string): Promise<void> {

@@ -242,6 +242,7 @@ export class ServicePlacement {
   }
 
   /**
+   * True if a replica may move now, to even out the hosts.
    * A worker never moves by itself, because its stop could end a job. A host takes one replica at a time, also of
    * different services, unless another host has all.
    */
@@ -267,6 +268,7 @@ function openPlaces({ hosts, self, desired }: View): number {
 }
 
 /**
+ * Returns how many failed replicas this host stops.
  * A failed replica stays until its replacement serves, because the supervisor keeps trying, and it may serve between
  * its crashes. If the replacement has failed, too, both give way to the next start. So failed replicas do not pile up.
  */

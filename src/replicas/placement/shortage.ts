@@ -14,7 +14,7 @@ export class Shortage {
   #sinceMs: number | undefined
   #lostHost: string | undefined
   /** The other hosts that should start a replica: since when, and how many replicas they had then. */
-  #turns = new Map<string, { sinceMs: number; replicas: number }>()
+  #expectedHosts = new Map<string, { sinceMs: number; replicas: number }>()
   readonly #passedOver = new Set<string>()
 
   /** Takes note of a host that has gone with its replicas. */
@@ -48,7 +48,7 @@ export class Shortage {
   reset(): void {
     this.#sinceMs = undefined
     this.#lostHost = undefined
-    this.#turns.clear()
+    this.#expectedHosts.clear()
     this.#passedOver.clear()
   }
 
@@ -56,19 +56,19 @@ export class Shortage {
     const { hosts, self, liveness, pass } = view
     for (const name of this.#passedOver)
       if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)
-    for (const [name, { sinceMs }] of this.#turns)
+    for (const [name, { sinceMs }] of this.#expectedHosts)
       if (pass.nowMs >= sinceMs + PASS_OVER_AFTER_MS) this.#passedOver.add(name)
     const dealt = deal(view, ({ name }) => !this.#passedOver.has(name) && !liveness.isSilent(name))
-    const before = this.#turns
-    this.#turns = new Map()
+    const before = this.#expectedHosts
+    this.#expectedHosts = new Map()
     for (const host of hosts) {
       if (host === self || !dealt.has(host.name)) continue
       const replicas = countedOn([host])
       const last = before.get(host.name)
-      const turn = last?.replicas === replicas ? last : { sinceMs: pass.nowMs, replicas }
-      this.#turns.set(host.name, turn)
-      pass.wakeAt(turn.sinceMs + PASS_OVER_AFTER_MS)
-      if (pass.hasReached(turn.sinceMs + ASK_AFTER_MS)) liveness.doubt(host.name, pass)
+      const expected = last?.replicas === replicas ? last : { sinceMs: pass.nowMs, replicas }
+      this.#expectedHosts.set(host.name, expected)
+      pass.wakeAt(expected.sinceMs + PASS_OVER_AFTER_MS)
+      if (pass.hasReached(expected.sinceMs + ASK_AFTER_MS)) liveness.doubt(host.name, pass)
     }
     return dealt
   }

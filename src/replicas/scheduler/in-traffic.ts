@@ -38,6 +38,7 @@ export class InTraffic {
   }
 
   /**
+   * Asks the balancers which servers of a pool are in traffic.
    * Never rejects. A balancer that sends nothing to this host loses nothing by its drain, and does not count.
    * @returns the lowest number of a host's servers in traffic on any balancer. Infinity if none counts
    */

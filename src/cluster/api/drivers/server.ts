@@ -23,6 +23,7 @@ export interface ApiDeps {
 }
 
 /**
+ * The most connections of a server.
  * Without a maximum, clients that hang could use up the agent's file descriptors.
  * `muster logs -f --everywhere` has one connection for each host.
  */

@@ -392,6 +392,7 @@ export class LogTail {
   }
 
   /**
+   * Reserves disk space for the times of the log's lines.
    * A line without a time is not shipped. So with a sink, the times need a reserve, too.
    * @returns true if a reservation has begun
    */

@@ -247,6 +247,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
+   * Lets the removed services stop.
    * If the configuration gains or loses a service with `scale`, removed services keep running until this
    * call. Their successors may start on other hosts, which the supervisor does not see.
    */

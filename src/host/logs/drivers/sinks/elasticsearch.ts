@@ -82,6 +82,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
+   * Stores records in their indexes.
    * Lifecycle rules close old indexes for good. Records for such an index go into today's, or they would hold up all others.
    * @param indexAtMs chooses the index. Default: the time of each record
    * @returns the records that do not fit the mapping

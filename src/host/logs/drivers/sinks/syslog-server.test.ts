@@ -117,7 +117,7 @@ test('RELP works over TLS, and a server with an unknown certificate gets nothing
 })
 
 /** The wait for a refusal ends only by the refusal, also on a busy machine. */
-const patient: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
+const longTimeouts: Clock = { ...systemClock, after: (_, run) => systemClock.after(60_000, run) }
 
 test('by TLS, a page fails if the server refuses the client after the handshake', async () => {
   await using tier = Tier.ofAgents()
@@ -132,7 +132,7 @@ test('by TLS, a page fails if the server refuses the client after the handshake'
     }),
   )
   const url = `tls://${await listen(server)}`
-  const refused = openSink({ url, ca_file: files.ca_file }, patient).write(
+  const refused = openSink({ url, ca_file: files.ca_file }, longTimeouts).write(
     [logRecord('refused')],
     signal,
   )
@@ -147,6 +147,6 @@ test('by TLS, a page fails if the server refuses the client after the handshake'
 
 test('by TCP, a page fails if a proxy accepts the connection and closes it', async () => {
   const address = await listen(createServer(socket => socket.once('data', () => socket.destroy())))
-  const written = openSink({ url: `tcp://${address}` }, patient).write([logRecord('x')], signal)
+  const written = openSink({ url: `tcp://${address}` }, longTimeouts).write([logRecord('x')], signal)
   await expect(written).rejects.toThrow('has closed the connection')
 })

@@ -19,6 +19,7 @@ import { parseSyslogUrl, type SyslogServer } from '../../syslog-url.ts'
 type Settings = NonNullable<ShipSettings['syslog']>
 
 /**
+ * The wait after connecting, in which a server can still refuse the connection.
  * TCP has no confirmation. Some servers accept a connection, and close it at once: a proxy without a
  * backend, or TLS 1.3 that refuses the client certificate. Without this wait, they would swallow each page.
  */

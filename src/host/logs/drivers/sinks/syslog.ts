@@ -13,6 +13,7 @@ interface SyslogOptions {
 }
 
 /**
+ * The maximum length of a line.
  * Longer lines are split here. `logger` would split them too, but would read a priority at the
  * beginning of each piece. So an application could send `<0>`, which goes to all terminals.
  */

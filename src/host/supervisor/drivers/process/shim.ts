@@ -14,6 +14,7 @@ import type { ServiceReason } from '../../reason.ts'
 import type { ServiceSpec } from '../../spec.ts'
 
 /**
+ * The part of the script that lets the shim survive signals.
  * `pkill -f app` also finds the shim, because its command line contains the service's command.
  * So the shim catches these signals. It must not ignore them, because the service would inherit that.
  */
@@ -56,6 +57,7 @@ export function takeStatus(path: string): number | undefined {
 }
 
 /**
+ * Converts the status that the shim has written to the reason for the end.
  * A shell reports a signal as the status 128 plus the signal's number. So 143 can be a status or SIGTERM.
  * If the settings list one of the two, that one counts. Otherwise the end counts as a failure.
  * @param wasSignalled true if the agent has told the process to stop
