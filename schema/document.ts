@@ -53,7 +53,7 @@ Muster reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_
 - Flags beat the environment, which beats files, which beat defaults. Maps merge by key. \`join\`, \`retry_join\`, \`event_handlers\`, and a frontend's \`routes\`,
   \`tls.hosts\` and \`tls.certificates\` add up, in the order of the files. If a file replaces another list of an earlier one, the agent's log names both.
 - Durations are written \`300ms\`, \`30s\` or \`1h10m\`. Paths in a file are relative to that file.
-- Commands, the log and the journal show \`***\` instead of secrets: keys, passwords, and all variables in \`env\`. \`muster plan\` shows
+- Commands, the log and the event log show \`***\` instead of secrets: keys, passwords, and all variables in \`env\`. \`muster plan\` shows
   \`***new***\` for one that changes.
 - A wrong key is an error that shows the place and the nearest right key. An agent on a terminal then ends with the exit status 2.
   Under systemd or Docker, it starts with the last good configuration, and \`muster status\` shows the error.

@@ -24,7 +24,7 @@ import {
   readRegularFile,
   type Scope,
 } from '../base/tools/index.ts'
-import type { Journal } from '../base/journal/index.ts'
+import type { EventLog } from '../base/event-log/index.ts'
 import type { Engine } from '../gossip/serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
@@ -33,7 +33,7 @@ import { otherBalancers } from '../cluster/tags/index.ts'
 interface DashboardDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly backend: () => ApiBackend | undefined
 }
 
@@ -57,7 +57,7 @@ export class Dashboard {
   private constructor(config: AgentConfig, deps: DashboardDeps) {
     this.#config = config
     this.#log = deps.log
-    this.#record = record => void deps.journal.append({ kind: 'command', ...record })
+    this.#record = record => void deps.eventLog.append({ kind: 'command', ...record })
     this.#keys = new Keys(join(config.state_dir, 'dashboard-keys.json'), deps)
     this.#api = new KeyedApi({ ...deps, keys: this.#keys, record: this.#record })
   }

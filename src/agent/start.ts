@@ -25,7 +25,7 @@ import {
 import {
   claimHost,
   listenForApiAndDashboard,
-  startJournal,
+  startEventLog,
   superviseServices,
 } from './components/host.ts'
 import {
@@ -70,15 +70,15 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // The host alone.
   await claimHost(host)
   const shipping = await prepareShipping(host)
-  const journalWriter = await startJournal(host)
-  const dashboard = await listenForApiAndDashboard(host, journalWriter)
+  const eventLogWriter = await startEventLog(host)
+  const dashboard = await listenForApiAndDashboard(host, eventLogWriter)
   await checkBalancer(host)
-  const supervisor = await superviseServices(host, journalWriter, shipping)
+  const supervisor = await superviseServices(host, eventLogWriter, shipping)
   const tags = createTags(host, supervisor)
   const containers = await findContainers(host, tags)
 
   // The node.
-  const node = await startGossip(host, journalWriter, supervisor, tags)
+  const node = await startGossip(host, eventLogWriter, supervisor, tags)
   const overrides = keepOverrides(node)
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
@@ -135,7 +135,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   renewCertificates(node, balancer, configuring)
   watchConfiguration(node, configuring)
 
-  journalWriter.recordAtEnd('stopped') // instead of a failed start, because the start is complete
+  eventLogWriter.recordAtEnd('stopped') // instead of a failed start, because the start is complete
   agent.takeOwnership(scope.move())
   endWithMainService(node, agent)
   return agent

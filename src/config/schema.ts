@@ -154,14 +154,14 @@ export const FileSchema = z.strictObject({
   }).describe(
     'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](dashboard.md)).',
   ),
-  journal: section({
+  event_log: section({
     max_bytes: z
       .int('takes a number of bytes')
       .min(1024 * 1024, 'takes at least 1048576')
       .max(1024 ** 4, 'takes at most 1 TiB')
       .default(64 * 1024 * 1024)
       .describe('Maximum size on disk. The oldest records are deleted first.'),
-  }).describe('The records for `muster history`, in `<state_dir>/journal`.'),
+  }).describe('The records for `muster history`, in `<state_dir>/event-log`.'),
   log: section({
     level: z
       .string(LEVEL_RULE)

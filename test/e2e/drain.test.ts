@@ -219,7 +219,7 @@ test.concurrent('a waiting muster drain says that the drain stays in force while
   expect(draining.output).toContain('web-11 is drained: no request is open on lb-1')
 })
 
-test.concurrent('muster leave is refused for the last server and the last balancer unless forced, is recorded in the journal, and SIGTERM is never refused', async () => {
+test.concurrent('muster leave is refused for the last server and the last balancer unless forced, is recorded in the event log, and SIGTERM is never refused', async () => {
   await using tier = await Tier.open()
   const balancer = balancerOn(tier, 1)
   const only = tier.backend('web-11', 11, { cluster: LOCAL })
@@ -242,8 +242,8 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   const left = await muster(only, 'leave', '--force', '--reason', 'the rack is moved')
   expect(left.exit, left.stderr).toBe(0)
   await only.process.exited
-  const journal = join(only.directory, 's/journal')
-  const books = readdirSync(journal).map(file => readFileSync(join(journal, file), 'utf8'))
+  const eventLog = join(only.directory, 's/event-log')
+  const books = readdirSync(eventLog).map(file => readFileSync(join(eventLog, file), 'utf8'))
   expect(books.join('')).toContain('the rack is moved')
   const again = tier.backend('web-11', 11, { cluster: LOCAL })
   await untilReady(balancer, ['web-11'])

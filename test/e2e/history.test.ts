@@ -1,4 +1,4 @@
-/** The journal of a real agent, which is killed in between. */
+/** The event log of a real agent, which is killed in between. */
 import { execFile } from 'node:child_process'
 import { appendFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -54,7 +54,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
   const moment = new Date().toISOString()
   await tier.signal('lb', 'KILL')
   await first.process.exited
-  const segments = join(first.directory, 's/journal')
+  const segments = join(first.directory, 's/event-log')
   appendFileSync(
     join(segments, readdirSync(segments).sort().at(-1) as string),
     '0badc0de {"index":7,"at',
@@ -74,7 +74,7 @@ test.concurrent('an agent that was killed and restarted shows the earlier histor
     reason: expect.stringContaining('was killed'),
   })
   expect(restarted?.index).toBeGreaterThan(before.at(-1)?.index as number)
-  expect(second.process.output).toContain('removed an incomplete last record of the journal')
+  expect(second.process.output).toContain('removed an incomplete last record of the event log')
 
   const then = JSON.parse((await history(second, '--at', moment, '-o', 'json')).stdout) as HistoryPools
   expect(then.servers).toMatchObject([
@@ -144,7 +144,7 @@ test.concurrent.for(['slots', "a template of one's own"])(
   },
 )
 
-test.concurrent('the journal records the death of a service, an orderly end and the next start', async () => {
+test.concurrent('the event log records the death of a service, an orderly end and the next start', async () => {
   await using tier = await Tier.open()
   const service = { command: ['sh', '-c', 'sleep 0.3; exit 3'], restart: { min: '1h', max: '1h' } }
   const first = tier.muster('a', 1, { services: { brief: service } })

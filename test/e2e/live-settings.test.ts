@@ -70,7 +70,7 @@ test.concurrent('a node keeps its role when a running balancer is taken out of i
 })
 
 test.concurrent.for(['SIGHUP', 'muster apply'])(
-  'after %s, status, doctor and the journal name a broken configuration until it is repaired',
+  'after %s, status, doctor and the event log name a broken configuration until it is repaired',
   async how => {
     await using tier = await Tier.open()
     const agent = tier.muster('solo', 1, {})

@@ -9,7 +9,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 /** Each secret contains this word. */
 const PLANTED = /PLANTED\w*/g
 
-test('no command, log or journal shows a secret, but plan tells which ones change', async () => {
+test('no command, log or event log shows a secret, but plan tells which ones change', async () => {
   await using tier = await Tier.open()
   const lb = start(tier, 'one')
   await untilReady(lb, ['lb'])
@@ -29,8 +29,8 @@ test('no command, log or journal shows a secret, but plan tells which ones chang
   writeFileSync(file, before.replace('stats auth', 'stats auht'))
   const refused = await outputOf(tier, lb, 'apply')
   expect(refused).toContain('balancer.extra.stats')
-  const journal = join(lb.directory, 's/journal')
-  const records = readdirSync(journal).map(name => readFileSync(join(journal, name), 'utf8'))
+  const eventLog = join(lb.directory, 's/event-log')
+  const records = readdirSync(eventLog).map(name => readFileSync(join(eventLog, name), 'utf8'))
   const all = [...outputs, refused, ...records, lb.process.output].join('\n')
   expect(all).toContain('cannot reach smtp://shop:***@mail') // of the service that ends
   expect(all.match(PLANTED)).toBeNull()

@@ -527,7 +527,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
       await apiRequest(socket, 'POST /v1/apply') // each is on record, until the last block of the disk is full
       return codesNow()
     },
-    codes => codes.includes('journal'),
+    codes => codes.includes('event-log'),
   )
   await plain(tier, 'm2', 12)
   await eventually(codesNow, codes => codes.includes('disk'))

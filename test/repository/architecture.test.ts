@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 
 /** The layers and their modules, as in docs/architecture.md. A module imports only modules before it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
-  base: ['tools', 'codec', 'outbound', 'docker', 'journal'],
+  base: ['tools', 'codec', 'outbound', 'docker', 'event-log'],
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
   cluster: ['api', 'tags', 'node', 'peers', 'state'],
   host: ['logs', 'supervisor', 'announce'],
@@ -35,7 +35,7 @@ const order: Record<string, readonly string[]> = {
   haproxy: ['config', 'file', 'runtime', 'plan', 'drivers', 'apply', '.'],
   acme: ['.', 'drivers'],
   vip: ['.', 'drivers'],
-  journal: ['.', 'drivers'],
+  'event-log': ['.', 'drivers'],
   api: ['answers', '.', 'drivers'],
   ledger: ['.', 'drivers'],
   dashboard: ['.', 'drivers', 'views'],
@@ -64,7 +64,7 @@ const order: Record<string, readonly string[]> = {
   agent: [
     'drivers',
     'certificates',
-    'journal',
+    'event-log',
     'services',
     'balancer',
     'apply',

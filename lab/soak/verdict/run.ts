@@ -102,7 +102,7 @@ async function listen(site: Site, signal: AbortSignal, say?: RunOptions['say']):
   return statements.sort((a, b) => a.atMs - b.atMs)
 }
 
-/** Asks about the same moments again. Before the last start of an agent, its journal gives the answer. */
+/** Asks about the same moments again. Before the last start of an agent, its event log gives the answer. */
 async function askHistory(site: Site, live: readonly Statement[]): Promise<Statement[]> {
   const statements: Statement[] = []
   for (const machine of site.tier.balancers)

@@ -72,7 +72,7 @@ class Site {
       generations,
       saveFiles: () => Promise.resolve(),
       balancing: balancing as unknown as Balancing,
-      journal: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },
+      eventLog: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },
       services: {
         preview: () => ({ services: this.services, newInstances: [] }),
         assertApplicable: () => undefined,
@@ -85,7 +85,7 @@ class Site {
   }
 }
 
-test('the journal has the changes of services even if HAProxy does not change', async () => {
+test('the event log has the changes of services even if HAProxy does not change', async () => {
   const site = await new Site().start()
   await site.configuring.apply({ dryRun: false })
   site.services = ['web: restarted']

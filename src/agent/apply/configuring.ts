@@ -10,7 +10,7 @@ import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/inde
 import { type RaisedAlert, reasonFields } from '../../operator/diagnostics/index.ts'
 import type { Order, Preview, Receipt } from '../../balancer/haproxy/index.ts'
 import { type BalancerProblem, toBalancerProblem } from '../../balancer/haproxy/sentences.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
@@ -45,7 +45,7 @@ interface ConfiguringDeps {
   readonly balancing: Balancing | undefined
   readonly certificates?: Certificates | undefined
   readonly generations: Generations
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly services: HostServices
   readonly handlers: EventHandlers
   readonly tags: NodeTags
@@ -114,7 +114,7 @@ export class Configuring {
     if (query.dryRun) return { plan: await this.plan(), isApplied: false }
     const { balancing, generations, services } = this.#deps
     return this.#change(query, 'apply', async actor => {
-      const next = readConfig() // `#change` records a ConfigError in the journal
+      const next = readConfig() // `#change` records a ConfigError in the event log
       services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
       // A configuration whose instances are not ready yet is nothing to return to.
       const fallback = (services.isOnTrial ? this.#fallback : undefined) ?? {
@@ -301,7 +301,7 @@ export class Configuring {
 
   /** Returns the function that undoes an `apply`, unless a later one has come first. It never rejects. */
   #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
-    const { generations, journal } = this.#deps
+    const { generations, eventLog } = this.#deps
     const { config, generation } = fallback
     const undo = async (reason: string) => {
       if (this.#fallback !== fallback) return
@@ -312,7 +312,7 @@ export class Configuring {
         await this.#applyBalancer(generation, config, { actor, causes: [{ what: 'a failed apply' }] })
         await generations.rollBackTo(generation, inFiles)
       }
-      journal.append({ kind: 'command', actor, command: 'apply', outcome: `undone: ${reason}` })
+      eventLog.append({ kind: 'command', actor, command: 'apply', outcome: `undone: ${reason}` })
     }
     return reason =>
       this.#queue
@@ -320,7 +320,7 @@ export class Configuring {
         .catch((failure: unknown) => {
           const outcome = `undone only in part: ${messageOf(failure)}`
           this.#lastProblem = { code: 'balancer-problem', message: `a failed apply is ${outcome}` }
-          journal.append({ kind: 'command', actor, command: 'apply', outcome })
+          eventLog.append({ kind: 'command', actor, command: 'apply', outcome })
         })
   }
 
@@ -346,13 +346,13 @@ export class Configuring {
     return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
   }
 
-  /** Waits for the previous change, makes this one, and writes the outcome to the journal. */
+  /** Waits for the previous change, makes this one, and writes the outcome to the event log. */
   async #change(
     query: ApplyQuery,
     command: string,
     makeChange: (actor: string) => Promise<ApplyReport>,
   ): Promise<ApplyReport> {
-    const { journal } = this.#deps
+    const { eventLog } = this.#deps
     const actor = query.user ?? 'operator'
     try {
       const report = await this.#queue.run(async () => {
@@ -361,13 +361,13 @@ export class Configuring {
         return made
       })
       const settings = settingsInForceBy(report.plan)
-      journal.append({ kind: 'command', actor, command, outcome: outcomeOf(report), settings })
+      eventLog.append({ kind: 'command', actor, command, outcome: outcomeOf(report), settings })
       return report
     } catch (failure) {
       const refusal = messageWithoutExcerpts(failure)
       if (!(failure instanceof RefusedError) && needsWarning(failure, actor))
         this.#lastProblem = { code: warningCodeOf(failure), message: refusal }
-      journal.append({ kind: 'command', actor, command, outcome: `refused: ${refusal}`, refusal })
+      eventLog.append({ kind: 'command', actor, command, outcome: `refused: ${refusal}`, refusal })
       throw failure
     }
   }

@@ -42,7 +42,7 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
     ['dashboard', running.dashboard, next.dashboard],
     ['state_dir', running.state_dir, next.state_dir],
     ['run_dir', running.run_dir, next.run_dir],
-    ['journal', running.journal, next.journal],
+    ['event_log', running.event_log, next.event_log],
     ['log.format', running.log.format, next.log.format],
     ['log.syslog', facilityOf(running), facilityOf(next)],
   ]

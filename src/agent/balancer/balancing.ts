@@ -19,7 +19,7 @@ import type {
   ServerStatistics,
   ServerStatus,
 } from '../../balancer/haproxy/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import { toNamedServer } from '../../balancer/pool/index.ts'
 import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
@@ -32,7 +32,7 @@ import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
-import type { JournalWriter } from '../journal/journal-writer.ts'
+import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { AccessLogReader, Metrics } from '../../balancer/metrics/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
 
@@ -43,14 +43,14 @@ interface StartDeps extends Omit<Deps, 'random'> {
   readonly state: SharedState
   readonly docker: DockerProvider
   readonly supervisor: Supervisor
-  readonly journalWriter: JournalWriter
+  readonly eventLogWriter: EventLogWriter
 }
 
 interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: Engine
   readonly peers: Peers
-  readonly journal: Journal
+  readonly eventLog: EventLog
   readonly balancer: Balancer
   readonly state: SharedState
   readonly countRequests: BalancerForDrains['countRequests']
@@ -277,7 +277,7 @@ export async function startBalancing(
   signal?: AbortSignal,
 ): Promise<Balancing> {
   const haproxy = await import('../../balancer/haproxy/index.ts')
-  const { clock, serf, supervisor, journalWriter, providers, docker } = deps
+  const { clock, serf, supervisor, eventLogWriter, providers, docker } = deps
   const log = logWithSentences(componentLog(deps.log, 'balancer'))
   const routes = new LabelRoutes(initial.settings, {
     log,
@@ -299,10 +299,10 @@ export async function startBalancing(
   const balancerConfig = balancerConfigOf(config, { ...initial, settings }, ip)
   const balancerDeps = { clock, log, haproxyProcess }
   balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
-  journalWriter.recordMissedChanges(balancer.status())
-  scope.defer(balancer.onReceipt(receipt => journalWriter.recordReceipt(receipt)))
-  scope.defer(balancer.onCheck(change => journalWriter.recordCheck(change)))
-  scope.defer(balancer.onDetection(change => journalWriter.recordDetection(change)))
+  eventLogWriter.recordMissedChanges(balancer.status())
+  scope.defer(balancer.onReceipt(receipt => eventLogWriter.recordReceipt(receipt)))
+  scope.defer(balancer.onCheck(change => eventLogWriter.recordCheck(change)))
+  scope.defer(balancer.onDetection(change => eventLogWriter.recordDetection(change)))
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.endpointsOf(server)
   const longSessions = () => haproxy.longSessions(paths, clock)
@@ -313,7 +313,7 @@ export async function startBalancing(
     peers: deps.peers,
     providers,
     balancer,
-    journal: journalWriter.journal,
+    eventLog: eventLogWriter.eventLog,
     state: deps.state,
     countRequests: haproxy.requestCounter(paths, clock, endpointsOf),
     serverStatistics: () => haproxy.serverStatistics(paths, clock, endpointsOf),

@@ -2,7 +2,7 @@
 import { CertificateFiles, Certificates } from '../../balancer/acme/index.ts'
 import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
@@ -12,7 +12,7 @@ import type { PeerRequests } from '../../cluster/peers/index.ts'
 
 interface CertificatesDeps extends Deps {
   readonly serf: Engine
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly peers: PeerRequests
 }
 
@@ -38,7 +38,7 @@ export async function startCertificates(
 ): Promise<Certificates> {
   const { state_dir, cluster, acme } = config
   const wantsToJoin = cluster.join.length > 0 || cluster.discover !== undefined
-  const { serf, journal, peers, clock } = deps
+  const { serf, eventLog, peers, clock } = deps
   const canShare = peers.canAsk('GET /v1/certificates')
   const stopped = new AbortController()
   scope.defer(() => stopped.abort())
@@ -48,7 +48,7 @@ export async function startCertificates(
     node: serf.local().name,
     files: new CertificateFiles(state_dir),
     balancerKey: cluster.balancer_key,
-    record: record => journal.append({ kind: 'command', ...record }),
+    record: record => eventLog.append({ kind: 'command', ...record }),
     askOthers: async () => {
       if (!canShare) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)

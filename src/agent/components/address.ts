@@ -151,11 +151,11 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
   }
 }
 
-/** Logs each move, and each problem when it begins. The journal gets all that changes the active balancers. */
-function logChanges(sharing: Sharing, { log: agentLog, journal, scope }: NodeContext): void {
+/** Logs each move, and each problem when it begins. The event log gets all that changes the active balancers. */
+function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeContext): void {
   const log = componentLog(agentLog, 'address')
   const record = (why: AddressMessage & { readonly ip: string }) =>
-    journal.append({ kind: 'address', address: why.ip, what: toSentence(why), why })
+    eventLog.append({ kind: 'address', address: why.ip, what: toSentence(why), why })
   let logged = new Set<string>()
   scope.defer(
     sharing.onMove(move => {

@@ -1,12 +1,12 @@
 import type { Deps, Scope } from '../../base/tools/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { OwnLog } from '../../host/logs/index.ts'
 import type { Keyring } from '../../gossip/memberlist/index.ts'
 import type { Engine, Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Components } from '../component.ts'
-import type { JournalWriter } from '../journal/journal-writer.ts'
+import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import type { AgentLog } from '../rpc/rpc.ts'
 import type { StartupAbort } from '../services/services.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
@@ -38,8 +38,8 @@ export interface HostContext extends AgentDeps {
 export interface NodeContext extends HostContext {
   /** The name of this node. */
   readonly node: string
-  readonly journal: Journal
-  readonly journalWriter: JournalWriter
+  readonly eventLog: EventLog
+  readonly eventLogWriter: EventLogWriter
   readonly supervisor: Supervisor
   readonly serf: Engine
   /** The same object as `serf`. Undefined if a real Serf agent does the gossip. */

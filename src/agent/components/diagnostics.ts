@@ -18,7 +18,7 @@ import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
-import { historyOf } from '../journal/journal-api.ts'
+import { historyOf } from '../event-log/event-log-api.ts'
 import { statusOf } from '../status.ts'
 import type { BalancerParts } from './balancer.ts'
 import type { NodeContext } from './context.ts'
@@ -37,7 +37,7 @@ interface DiagnosedParts extends BalancerParts {
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
 export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts): Promise<void> {
-  const { journal, components } = node
+  const { eventLog, components } = node
   const others = new OtherAgents(node)
   const sinks = new SinkWatch({ ...node, others, own: () => parts.shipping.status() })
   let report: Awaited<ReturnType<typeof startReport>>
@@ -60,7 +60,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
       'GET /v1/summary': async () => ({ summary: await (reporter?.summary() ?? askForSummary(node)) }),
       'GET /v1/facts': answerFacts(sources),
       'GET /v1/status': () => statusOf({ ...node, balancing: parts.balancing, sources }),
-      'GET /v1/history': request => historyOf(journal, request, reporter?.past),
+      'GET /v1/history': request => historyOf(eventLog, request, reporter?.past),
       'GET /v1/scale': async ({ service }) => {
         const all = await parts.overview.ask(service)
         return await scaleList(
@@ -75,13 +75,13 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
 }
 
 function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
-  const { config, clock, log, serf, keyring, journal, supervisor, components } = node
+  const { config, clock, log, serf, keyring, eventLog, supervisor, components } = node
   const { balancing, configuring, drains } = parts
   return {
     clock,
     log,
     serf,
-    journal,
+    eventLog,
     balancer: balancing,
     containers: () =>
       balancing?.containerSites() ??
@@ -107,7 +107,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
 }
 
 async function startReport(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
-  const { config, clock, serf, peers, supervisor, journal, scope, components } = node
+  const { config, clock, serf, peers, supervisor, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
   const { Hosts, Reporter, SiteTraffic, TrafficStore } = await loadReport()
@@ -127,7 +127,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     balancing,
     traffic,
     supervisor,
-    journal,
+    eventLog,
     config: () => configuring.inForce,
     peers,
     deploys: () => deploys.jobs(),

@@ -8,8 +8,8 @@ import type { SerfEvent } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { EventLog, memberReport } from '../journal/event-log.ts'
-import type { JournalWriter } from '../journal/journal-writer.ts'
+import { RecentEvents, memberReport } from '../event-log/recent-events.ts'
+import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { shareState } from './state.ts'
@@ -41,7 +41,7 @@ export function createTags({ config, log }: HostContext, supervisor: Supervisor)
 /** Makes this host a node. It knows no other member before `joinRing`. */
 export async function startGossip(
   host: HostContext,
-  journalWriter: JournalWriter,
+  eventLogWriter: EventLogWriter,
   supervisor: Supervisor,
   tags: NodeTags,
 ): Promise<NewNode> {
@@ -49,7 +49,7 @@ export async function startGossip(
   const firstTags = tags.all()
   const { serf, gossip, keyring } = await startEngine(host.config, firstTags, host, scope, signal)
   const joinsNow = gossip !== undefined // with `engine: serf`, this node is already in the ring
-  journalWriter.followMembers(serf, joinsNow, scope)
+  eventLogWriter.followMembers(serf, joinsNow, scope)
   const earlyEvents = collectEarlyEvents(serf, joinsNow)
   const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
   const config = { ...host.config, node: { ...host.config.node, name: node } }
@@ -59,13 +59,13 @@ export async function startGossip(
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
     alerts: () => [...keyAlerts(config), ...peers.alerts()],
   })
-  const { journal } = journalWriter
+  const { eventLog } = eventLogWriter
   const newNode = {
     ...host,
     config,
     node,
-    journal,
-    journalWriter,
+    eventLog,
+    eventLogWriter,
     supervisor,
     serf,
     gossip,
@@ -87,7 +87,7 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
 /** Gives the ring's events to the handler scripts and to the API. */
 export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope, components } = node
-  const events = new EventLog(clock)
+  const events = new RecentEvents(clock)
   scope.defer(serf.onEvent(event => events.append(event)))
   components.add({ api: { 'GET /v1/events': ({ since, wait = 0 }) => events.after(since, wait) } })
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())

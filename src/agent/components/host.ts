@@ -5,7 +5,7 @@ import type { Supervisor } from '../../host/supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
 import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
 import { isDiskFull } from '../drivers/usage.ts'
-import { type JournalWriter, startJournalWriter } from '../journal/journal-writer.ts'
+import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
 import type { Shipping } from './shipping.ts'
@@ -24,9 +24,9 @@ export async function claimHost(host: HostContext): Promise<void> {
   })
 }
 
-/** Opens the journal. Its last record says how the agent has ended. */
-export async function startJournal(host: HostContext): Promise<JournalWriter> {
-  const writer = await startJournalWriter(host.config, host, host.scope)
+/** Opens the event log. Its last record says how the agent has ended. */
+export async function startEventLog(host: HostContext): Promise<EventLogWriter> {
+  const writer = await startEventLogWriter(host.config, host, host.scope)
   host.components.add({ stop: how => writer.recordAtEnd(how === 'stop' ? 'stopped' : 'handed over') })
   return writer
 }
@@ -34,10 +34,10 @@ export async function startJournal(host: HostContext): Promise<JournalWriter> {
 /** Opens the API's socket and addresses. Until `openApi`, they answer that the agent is starting. */
 export async function listenForApiAndDashboard(
   host: HostContext,
-  { journal }: JournalWriter,
+  { eventLog }: EventLogWriter,
 ): Promise<Dashboard> {
   const { config, clock, log, scope, components } = host
-  const deps = { clock, journal, log: componentLog(log, 'api'), backend: () => components.backend() }
+  const deps = { clock, eventLog, log: componentLog(log, 'api'), backend: () => components.backend() }
   components.add({ api: { 'GET /v1/version': () => ({ version: VERSION }) } })
   scope.use(await startApi({ socketPath: config.api.socket }, deps))
   return await Dashboard.start(config, deps, scope)
@@ -46,7 +46,7 @@ export async function listenForApiAndDashboard(
 /** Starts or adopts the services. This comes before gossip, so the first message lists the ready ones. */
 export async function superviseServices(
   host: HostContext,
-  writer: JournalWriter,
+  writer: EventLogWriter,
   { keptLines }: Shipping,
 ): Promise<Supervisor> {
   const supervisor = await startServices(host.config, { ...host, keptLines }, host.scope)

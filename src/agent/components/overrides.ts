@@ -21,9 +21,9 @@ interface ReplicaParts {
   readonly scheduler: Scheduler
 }
 
-/** Lets operators see the numbers of replicas, and set them by hand. The journal gets each change of a number. */
+/** Lets operators see the numbers of replicas, and set them by hand. The event log gets each change of a number. */
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
-  const { serf, journal, scope, components } = node
+  const { serf, eventLog, scope, components } = node
   const demands = scaling && (() => scaling.demands())
   const completeDeploys = new CompleteDeploys(node)
   const problems = () => scheduler.problems()
@@ -34,7 +34,7 @@ export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: R
       'GET /v1/own-scale': () => overview.own(),
     },
   })
-  const history = new NumberHistory(journal)
+  const history = new NumberHistory(eventLog)
   const note = () =>
     history.note(hostsOf(serf).length > 0 || demands?.().length ? overview.known() : [])
   for (const source of [serf, overrides, scaling]) if (source) scope.defer(source.onChange(note))

@@ -70,17 +70,17 @@ export function manageServices(
   return services
 }
 
-/** Also reads the journal, because services are often killed when an agent stops. */
-function followKilledStops({ clock, supervisor, journal, scope }: NodeContext): KilledStops {
+/** Also reads the event log, because services are often killed when an agent stops. */
+function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
   const kills = new KilledStops()
-  journal
+  eventLog
     .read({ kinds: ['service'], sinceMs: clock.wallMs() - KILL_REPORTED_MS, limit: KILL_RECORDS_MAX })
     .then(({ records }) => {
       for (const record of records)
         if (record.kind === 'service')
           kills.note(record.service, record.why as ServiceReason | undefined, record.at)
     })
-    .catch(() => undefined) // the journal reports its own problems
+    .catch(() => undefined) // the event log reports its own problems
   scope.defer(supervisor.onChange(({ name, reason, since }) => kills.note(name, reason, since)))
   return kills
 }

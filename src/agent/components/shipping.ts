@@ -25,7 +25,7 @@ const DOCKER_STOP_MS = 10_000
 
 /**
  * Prepares `log.ship` and the copy of `balancer.access_log`. This comes before the services, so that no line is deleted that a sink lacks.
- * And so it ends after them, and after the journal.
+ * And so it ends after them, and after the event log.
  */
 export async function prepareShipping(host: HostContext): Promise<Shipping> {
   const shipping = new Shipping(host)
@@ -75,7 +75,7 @@ export class Shipping {
 
   /** Begins to send. Call it after all components that can delay a stop, so that it hears of a stop first. */
   async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
-    const { components, clock, journal } = node
+    const { components, clock, eventLog } = node
     components.add({
       prepareToLeave: () => void (this.#stopBeganMs = clock.nowMs()),
       stop: how => void (this.#forcedStop = how === 'stop' ? agent.forcedStop : undefined),
@@ -84,7 +84,7 @@ export class Shipping {
     await this.configure({ accessLog: balancing?.settings().access_log })
     this.#logs = {
       node: node.node,
-      journal,
+      eventLog,
       ...hostLogsOf(balancing?.balancer),
     }
     await this.#shipper?.start(this.#logs)

@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
 import { silentLog } from '../../base/tools/index.ts'
-import type { CommandEntry } from '../../base/journal/index.ts'
+import type { CommandEntry } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { rpcBackend } from './rpc.ts'
 
-test('the journal has each RPC command that changes something, with its outcome but without secrets', async () => {
+test('the event log has each RPC command that changes something, with its outcome but without secrets', async () => {
   const records: CommandEntry[] = []
   const answers = { error: '1/2 nodes reported failure' }
   const serf = {
@@ -20,7 +20,7 @@ test('the journal has each RPC command that changes something, with its outcome 
     clock: new VirtualClock(),
     log: silentLog,
     serf,
-    journal: { append: entry => records.push(entry as CommandEntry) },
+    eventLog: { append: entry => records.push(entry as CommandEntry) },
     tags: { set: async () => undefined },
     agent: { leave: async () => undefined, stopAfterLeave: async () => undefined },
   })

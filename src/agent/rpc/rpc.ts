@@ -10,7 +10,7 @@ import {
 } from '../../base/tools/index.ts'
 import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 import { parseHandler } from '../../gossip/handlers/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import {
   coalesceEvents,
   type RpcBackend,
@@ -29,7 +29,7 @@ interface RpcDeps {
   readonly clock: Clock
   readonly log: AgentLog
   readonly serf: Serf
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly tags: Pick<NodeTags, 'set'>
   readonly agent: { leave(): Promise<void>; stopAfterLeave(): Promise<void> }
 }
@@ -53,18 +53,18 @@ export function rpcAlerts({ cluster: { rpc, rpc_auth } }: AgentConfig): RaisedAl
   return rpc === false || rpc_auth ? [] : [{ code: 'rpc-open', address: formatAddress(rpc) }]
 }
 
-/** Stands for the user in the journal, because Serf's RPC sends no user name. */
+/** Stands for the user in the event log, because Serf's RPC sends no user name. */
 const ACTOR = 'over RPC'
 
 /**
- * Answers the commands of Serf's RPC. The journal records each command that changes
+ * Answers the commands of Serf's RPC. The event log records each command that changes
  * something, but neither payloads of events nor encryption keys, because they can be secret.
  */
 export function rpcBackend(
   { node, event_handlers }: Pick<AgentConfig, 'node' | 'event_handlers'>,
   deps: RpcDeps,
 ): RpcBackend {
-  const { serf, clock, journal, tags, agent } = deps
+  const { serf, clock, eventLog, tags, agent } = deps
   const runAndRecord = async <T>(
     command: string,
     run: () => Promise<T>,
@@ -73,7 +73,7 @@ export function rpcBackend(
     const startedMs = clock.nowMs()
     const record = (outcome: string) => {
       const tookMs = Math.round(clock.nowMs() - startedMs)
-      journal.append({ kind: 'command', actor: ACTOR, command, outcome, tookMs })
+      eventLog.append({ kind: 'command', actor: ACTOR, command, outcome, tookMs })
     }
     try {
       const result = await run()

@@ -77,7 +77,7 @@ function readLogPage(
 }
 
 /** Tells the shipper what the lines of this host mean. They have the same texts as in `muster logs`. */
-export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'journal'> {
+export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'eventLog'> {
   return {
     contentOf(log, text) {
       if (serviceOf(log) === 'haproxy') return { text: balancer?.addMemberNames(text) ?? text }

@@ -15,7 +15,7 @@ import {
 import { service as schema } from '../../host/supervisor/schema.ts'
 import { POOL_CALL, SERVICE_CALL } from '../../balancer/drain/queries.ts'
 import { NodeTags } from '../../host/announce/node-tags.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import { HostServices } from './services.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 
@@ -123,9 +123,9 @@ async function host(
   const started = await startSupervisor(paths, deps)
   supervisor = started
   await started.setServices('configuration', services)
-  const journal = { append: () => 0 } as unknown as Journal
+  const eventLog = { append: () => 0 } as unknown as EventLog
   const tags = new NodeTags({}, services, { log, supervisor: started, file: undefined })
-  const parts = { ...deps, ...cluster(), supervisor: started, tags, journal }
+  const parts = { ...deps, ...cluster(), supervisor: started, tags, eventLog }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
   await vi.waitFor(
     () => expect([lines().length, unready()]).toEqual([services.length, []]),

@@ -8,7 +8,7 @@ import {
 } from '../../cluster/api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
@@ -114,7 +114,7 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly supervisor: Supervisor
   readonly tags: NodeTags
   readonly overrides: Pick<Overrides, 'get'>
-  readonly journal: Journal
+  readonly eventLog: EventLog
   readonly scheduler: Scheduler
 }
 
@@ -301,13 +301,13 @@ export class HostServices {
   restart(service: string, request: RestartRequest = {}): void {
     const { user = 'operator', deploy, part } = request
     const names = this.#namesOf(service)
-    const { supervisor, journal, clock } = this.#deps
+    const { supervisor, eventLog, clock } = this.#deps
     const last = this.#lastDeploys.get(service)
     const isRepeated = last?.request.deploy === deploy && last?.request.part === part
     if (last !== undefined && isRepeated && clock.nowMs() < last.atMs + REPEAT_MS) return
     if (part !== 'rest') {
       this.#readEnvFiles(service)
-      journal.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
+      eventLog.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
       this.#forgetDrains()
     }
     if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart

@@ -20,7 +20,7 @@ import {
   type WantedServer,
 } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
@@ -44,7 +44,7 @@ interface BalancerDrainsDeps {
   readonly serf: Engine
   readonly peers: Peers
   readonly state: SharedState
-  readonly journal?: Pick<Journal, 'append'>
+  readonly eventLog?: Pick<EventLog, 'append'>
 }
 
 /**
@@ -348,18 +348,18 @@ export class BalancerDrains {
   }
 
   #record({ target: { server, pool }, before, after, writer }: DrainChange): void {
-    const { log, journal } = this.#deps
+    const { log, eventLog } = this.#deps
     if (before === undefined && after === undefined) return
     const by = after?.by ?? writer ?? 'the limit of the shared state'
     const what = after === undefined ? `drain undone by ${by}` : `drained by ${by}`
     const reason = after?.reason
     log.info({ server, pool, reason, by }, after ? 'an operator drains a server' : 'a drain ends')
-    journal?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
+    eventLog?.append({ kind: 'guard', guard: 'drain', what, server, pool, reason })
   }
 
   /** @returns true if the list of pools with suspended drains has changed */
   #updateSuspendedDrains(): boolean {
-    const { clock, log, journal } = this.#deps
+    const { clock, log, eventLog } = this.#deps
     const nowMs = clock.nowMs()
     const before = this.#poolsWithSuspendedDrains
     const suspended = new Set<string>()
@@ -375,7 +375,7 @@ export class BalancerDrains {
       if (before.has(pool)) continue
       const what = 'all live servers of the pool are drained, so they take traffic again'
       log.warn({ pool }, what)
-      journal?.append({ kind: 'guard', guard: 'last server', what, pool })
+      eventLog?.append({ kind: 'guard', guard: 'last server', what, pool })
     }
     this.#poolsWithSuspendedDrains = suspended
     return suspended.size !== before.size || [...suspended].some(pool => !before.has(pool))

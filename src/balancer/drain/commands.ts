@@ -1,11 +1,11 @@
 /**
  * Runs the API's drain commands, moves of addresses, and the check before a leave. Writes the outcomes to the
- * journal.
+ * event log.
  */
 import { type Handlers, RefusedError } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf } from '../../base/tools/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'
 import { askForAddresses, moveAddress } from './address-moves.ts'
@@ -17,7 +17,7 @@ interface CommandDeps {
   readonly node: string
   readonly clock: Clock
   readonly drains: OperatorDrains
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly log: Log
   /** Undefined if this node is not a balancer. */
   readonly balancer: Pick<BalancerForDrains, 'status'> | undefined
@@ -26,7 +26,7 @@ interface CommandDeps {
   readonly connectionWaitMs?: () => number | undefined
 }
 
-/** Returns the API's handlers for drains. The journal records each command that changes something. */
+/** Returns the API's handlers for drains. The event log records each command that changes something. */
 export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   const { drains, node, balancer, log } = deps
   return {
@@ -54,7 +54,7 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   }
 }
 
-interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'journal'> {
+interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'eventLog'> {
   readonly serf: Engine
   readonly peers: Peers
   /** Undefined if this node is not a balancer. */
@@ -97,14 +97,14 @@ function handoverOf({ node, addresses, connectionWaitMs }: CommandDeps) {
 }
 
 async function runAndRecord<T>(
-  { journal, clock }: Pick<CommandDeps, 'journal' | 'clock'>,
+  { eventLog, clock }: Pick<CommandDeps, 'eventLog' | 'clock'>,
   command: string,
   { server, pool, user = 'operator', reason, force = false, yes = false }: Partial<DrainRequest>,
   run: () => Promise<T>,
 ): Promise<T> {
   const startedMs = clock.nowMs()
-  const writeToJournal = (outcome: string, refusal?: RefusedError['why']) =>
-    journal.append({
+  const writeToEventLog = (outcome: string, refusal?: RefusedError['why']) =>
+    eventLog.append({
       kind: 'command',
       actor: user,
       command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}${yes ? ' --yes' : ''}`,
@@ -118,10 +118,10 @@ async function runAndRecord<T>(
     if (force && reason === undefined)
       throw new RefusedError('--force needs a reason: --reason "why"; nothing is changed')
     const result = await run()
-    writeToJournal('done')
+    writeToEventLog('done')
     return result
   } catch (failure) {
-    writeToJournal(messageOf(failure), failure instanceof RefusedError ? failure.why : undefined)
+    writeToEventLog(messageOf(failure), failure instanceof RefusedError ? failure.why : undefined)
     throw failure
   }
 }

@@ -398,7 +398,7 @@ test('a server can be drained by its name, by pool and name, and by its address'
 })
 
 test('a forced drain without a reason is refused', async () => {
-  const deps = { node: 'lb-1', clock: systemClock, log: silentLog, journal: { append: () => 0 } }
+  const deps = { node: 'lb-1', clock: systemClock, log: silentLog, eventLog: { append: () => 0 } }
   const drains = await operator(new FakeCluster(['lb-1']))
   const { 'POST /v1/drain': drain } = drainCommands({ ...deps, drains, balancer: undefined })
   await expect(drain?.({ server: 'web-2', force: true }, {})).rejects.toThrow('--force needs a reason')

@@ -30,8 +30,8 @@ async function waitForBudget(...answers: Readonly<Record<string, string | undefi
     members: () => [member('lb-2'), member('lb-1')],
   } as unknown as Engine
   const waited: string[] = []
-  const journal = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
-  const deps = { clock: systemClock, log: silentLog, serf, journal, drainsEndAtMs: () => undefined }
+  const eventLog = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
+  const deps = { clock: systemClock, log: silentLog, serf, eventLog, drainsEndAtMs: () => undefined }
   const leaving = new LeavingServices({ ...deps, peers: { askBalancers }, tags: {} } as never)
   await leaving.waitForBudget(SERVICE, new AbortController().signal)
   return { asked, waited }
@@ -64,7 +64,7 @@ test('after stop.drain, an instance that is replaced for its memory waits for a 
   const leaving = new LeavingServices({
     ...deps,
     peers: { askBalancers },
-    journal: { append: () => 0 },
+    eventLog: { append: () => 0 },
   } as never)
   const { signal } = new AbortController()
   const replaced = {

@@ -8,7 +8,7 @@ import {
   sleep,
   sumOf,
 } from '../../base/tools/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
@@ -59,7 +59,7 @@ interface LeavingDeps {
   readonly peers: PeerQueries
   readonly supervisor: Pick<Supervisor, 'services'>
   readonly tags: Pick<NodeTags, 'drain' | 'undrain' | 'isDraining' | 'withdraw'>
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   /**
    * Returns undefined unless the agent is stopping. Then it returns the time at which the agent ends
    * all drains: ms of the clock, or Infinity.
@@ -99,7 +99,7 @@ export class LeavingServices implements Drainer {
     { name, instance, endpoint, spec }: ServiceStatus,
     signal: AbortSignal,
   ): Promise<void> {
-    const { serf, peers, clock, log, journal } = this.#deps
+    const { serf, peers, clock, log, eventLog } = this.#deps
     if (endpoint === undefined || instance === undefined) return
     if (spec.scale !== undefined) await this.#untilSuccessorServes({ name, instance }, signal)
     const { pool, port } = endpoint
@@ -125,7 +125,7 @@ export class LeavingServices implements Drainer {
         this.alerts.set(name, alert)
         const what = toSentence(alert)
         log.info({ service: name }, what)
-        journal.append({ kind: 'guard', guard: 'min_servers', what, pool })
+        eventLog.append({ kind: 'guard', guard: 'min_servers', what, pool })
       }
       await sleep(clock, BUDGET_POLL_MS, signal).catch(() => undefined)
     }
@@ -365,20 +365,20 @@ export class LeavingServices implements Drainer {
   }
 
   #logResult(service: string, phase: ServiceDrainRequest['phase'], use: ServiceUse): void {
-    const { log, journal } = this.#deps
+    const { log, eventLog } = this.#deps
     const { usedBy, silent, poolBelowMinimum } = use
     const balancers = [...usedBy.keys(), ...silent]
     if (balancers.length > 0) {
       const fields = { service, phase, use: describeUse(use), silent }
       log.warn(fields, 'stopping the service although balancers still use it')
       const what = `${service} stops, but is still in use by ${balancers.join(', ')}`
-      if (phase === 'drain') journal.append({ kind: 'guard', guard: 'drain', what })
+      if (phase === 'drain') eventLog.append({ kind: 'guard', guard: 'drain', what })
     }
     if (phase === 'out' || poolBelowMinimum === undefined) return
     const sentence = toSentence(poolBelowMinimum)
     log.warn({ service, below: sentence }, 'stopping the service leaves a pool with too few servers')
     const what = `stopping ${service}: ${sentence}`
-    journal.append({ kind: 'guard', guard: 'min_servers', what, pool: poolBelowMinimum.pool })
+    eventLog.append({ kind: 'guard', guard: 'min_servers', what, pool: poolBelowMinimum.pool })
   }
 
   #updateSilent(service: string, silent: readonly string[]): void {
@@ -386,13 +386,13 @@ export class LeavingServices implements Drainer {
     if (silent.join() === (known?.code === 'stop-waits' ? known.silent.join() : '')) return
     if (silent.length === 0) return void this.alerts.delete(service)
     this.alerts.set(service, { code: 'stop-waits', service, silent })
-    const { log, journal } = this.#deps
+    const { log, eventLog } = this.#deps
     log.warn(
       { service, silent },
       'balancers do not answer; the service keeps running and waits for them',
     )
     const what = `${service} waits for an answer from ${silent.join(', ')}`
-    journal.append({ kind: 'guard', guard: 'drain', what })
+    eventLog.append({ kind: 'guard', guard: 'drain', what })
   }
 }
 

@@ -28,7 +28,7 @@ export function matchesName(typed: string, server: NamedServer): boolean {
 }
 
 /**
- * Converts a typed name to the name for drain records and journal searches.
+ * Converts a typed name to the name for drain records and event log searches.
  * @returns `server`: the converted name, or the typed one if it is unknown or ambiguous. `pool`:
  *   the typed pool, left out if the member is only in this pool
  */

@@ -74,7 +74,7 @@ type Cause =
       readonly code: 'left' | 'unclaimed-leaves' | 'unlisted'
       /** How many requests the server still has, if known. */
       readonly requests: number | undefined
-      /** The drain's time limit, if the drain has reached it. Journals contain this name. */
+      /** The drain's time limit, if the drain has reached it. Event logs contain this name. */
       readonly lateMs?: number
     }
   /**

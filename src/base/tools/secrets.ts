@@ -1,6 +1,6 @@
 /**
  * Decides what is secret. All that people can read goes through these functions: the log, the
- * journal, the answers of the API, and errors about files.
+ * event log, the answers of the API, and errors about files.
  */
 
 const HIDDEN = '***'

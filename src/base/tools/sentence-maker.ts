@@ -17,7 +17,7 @@ const CHAIN_LENGTH_MAX = 4
 
 /**
  * Makes a function that returns the sentence for a message, as one printable line. That function never throws: the
- * message can come from another agent or from the journal, so its code can be unknown, and its fields can be anything.
+ * message can come from another agent or from the event log, so its code can be unknown, and its fields can be anything.
  * @param tables maps the field that has the code of a message to the table for such codes
  */
 export function sentenceMaker<Message>(

@@ -22,7 +22,7 @@ export const command: CommandSpec = {
     option('--undo', 'send traffic to the server again, on every balancer'),
     option('--timeout <DURATION>', 'how long to wait (default: 30s); the server stays drained'),
     option('--no-wait', 'do not wait'),
-    option('--reason <TEXT>', 'the reason, for the journal and for --list'),
+    option('--reason <TEXT>', 'the reason, for the event log and for --list'),
     option('--force', 'drain at once, even if too few servers are left; needs --reason'),
     option('--yes', 'drain a balancer even if the move of its address breaks connections'),
   ],

@@ -124,7 +124,7 @@ test('history prints one line for each record: when, who, how, how long, what, w
     '11:59:55.000  lb  gossip  -  web-1 10.0.0.2:7946 changed  pool.web= → pool.web=3000, +dc=a',
     '11:59:56.000  supervisor  -  -  service web: ready → backoff  exit status 3',
     '11:59:57.000  muster  runtime  2.3 ms  web/web-1 10.0.0.2:3000 new → ready  member-update web-1 seen by lb; announced ready',
-    '11:59:58.000  journal  -  -  7 records are missing here  ENOSPC',
+    '11:59:58.000  event log  -  -  7 records are missing here  ENOSPC',
     '11:59:58.500  root  refused  -  apply  HAProxy refused it [ALERT]  parsing [haproxy.cfg:4]: what: it is',
     '11:59:59.000  -  -  -  no server has changed  ',
   ])
@@ -157,9 +157,9 @@ test('history --at prints the servers at that time, and says whether the agent w
   const stopped = { ...pools, agent: { event: 'stopped', at: iso(now - 2000) }, whole: false }
   expect(poolsHeading(stopped, now).slice(1)).toEqual([
     'the agent and HAProxy had stopped at 11:59:58.000',
-    'part of the journal is damaged; servers may be missing',
+    'part of the event log is damaged; servers may be missing',
   ])
   expect(poolsHeading({ ...pools, known: false, servers: [] }, now)).toEqual([
-    `the journal has no records for 11:59:59.000 (${zoneOf(now)}); it begins at 11:59:51.000`,
+    `the event log has no records for 11:59:59.000 (${zoneOf(now)}); it begins at 11:59:51.000`,
   ])
 })

@@ -43,7 +43,7 @@ const RECORDS_MAX = 10_000
 const PAGE_RECORDS = 1000
 
 /**
- * Prints records of the journal, the newest last. With `--at`, prints the pools at that time.
+ * Prints records of the event log, the newest last. With `--at`, prints the pools at that time.
  * @param subject a name or an address; default: all
  */
 async function runHistory(subject: string | undefined, options: HistoryOptions): Promise<void> {
@@ -65,7 +65,7 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   if (page.problem !== undefined) printMessage(`warning: ${printable(page.problem)}`)
   if (page.damaged > 0) printMessage(`skipped ${page.damaged} damaged records`)
   if (page.records.length === 0)
-    return printMessage(`the journal has no such records${journalStartText(page, nowMs)}`)
+    return printMessage(`the event log has no such records${eventLogStartText(page, nowMs)}`)
   print(historyTable(page.records, nowMs))
   if (!page.more) return
   const oldest = formatTime(Date.parse(page.records[0]?.at ?? ''), nowMs)
@@ -77,30 +77,34 @@ async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Pro
   const answer = await apiRequest(socketOf(options), 'GET /v1/history', query)
   if (!('servers' in answer))
     throw new Error('the agent has another version and cannot show past pools')
-  if (!answer.known) process.exitCode = EXIT.failed // the journal begins after that time
+  if (!answer.known) process.exitCode = EXIT.failed // the event log begins after that time
   if (formatOf(options) === 'json') return printJson(answer)
   const nowMs = Date.now()
   for (const sentence of poolsHeading(answer, nowMs)) printMessage(sentence)
   if (answer.servers.length > 0) print(poolsTable(answer, nowMs))
 }
 
-/** Returns the lines above the table of `--at`: the time, and what the journal knows about it. */
+/** Returns the lines above the table of `--at`: the time, and what the event log knows about it. */
 export function poolsHeading(answer: HistoryPools, nowMs: number): string[] {
   const { agent, servers, known: hasRecords, whole: isComplete } = answer
   const atMs = Date.parse(answer.at)
   const time = `${formatTime(atMs, nowMs)} (${zoneOf(atMs)})`
-  if (!hasRecords) return [`the journal has no records for ${time}${journalStartText(answer, nowMs)}`]
+  if (!hasRecords)
+    return [`the event log has no records for ${time}${eventLogStartText(answer, nowMs)}`]
   const heading = [servers.length === 0 ? `no such server was in a pool at ${time}` : `at ${time}:`]
   if (answer.summary !== undefined) heading.push(printable(summaryLine(answer.summary)))
   const agentTime = agent === undefined ? '' : formatTime(Date.parse(agent.at), nowMs)
   if (agent?.event === 'stopped') heading.push(`the agent and HAProxy had stopped at ${agentTime}`)
   if (agent?.event === 'handed over')
     heading.push(`the agent had stopped at ${agentTime} by handover; HAProxy kept running`)
-  if (!isComplete) heading.push('part of the journal is damaged; servers may be missing')
+  if (!isComplete) heading.push('part of the event log is damaged; servers may be missing')
   return heading
 }
 
-function journalStartText({ begins }: { readonly begins?: string | undefined }, nowMs: number): string {
+function eventLogStartText(
+  { begins }: { readonly begins?: string | undefined },
+  nowMs: number,
+): string {
   return begins === undefined ? '' : `; it begins at ${formatTime(Date.parse(begins), nowMs)}`
 }
 

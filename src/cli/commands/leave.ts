@@ -15,7 +15,7 @@ export const command: CommandSpec = {
   options: [
     option('--force', 'leave even if too few servers remain; needs --reason'),
     option('--yes', 'leave even if the move of a shared address breaks connections'),
-    option('--reason <TEXT>', 'the reason, for the journal'),
+    option('--reason <TEXT>', 'the reason, for the event log'),
   ],
   notes:
     'Exit status 4: the agent stays, because a pool would have too few servers or no balancer, or a shared address cannot move.',

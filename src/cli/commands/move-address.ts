@@ -25,7 +25,7 @@ export const command: CommandSpec = {
       "how long to wait for the former active balancer's connections (default: 60s)",
     ),
     option('--no-wait', 'do not wait for them'),
-    option('--reason <TEXT>', 'the reason, for the journal'),
+    option('--reason <TEXT>', 'the reason, for the event log'),
   ],
   notes:
     'Without TO, the healthiest other balancer gets the address. Of several addresses, all go to TO; ' +

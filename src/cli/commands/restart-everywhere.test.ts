@@ -120,7 +120,7 @@ async function standUp(script: Script = {}) {
       servicesInFiles: () => [],
       completeDeploys: { numberOf: () => 0, set: () => Promise.resolve() },
     }
-    const deps = { clock: quickClock(), log: silentLog, random: seededRandom(1), journal: { append } }
+    const deps = { clock: quickClock(), log: silentLog, random: seededRandom(1), eventLog: { append } }
     let backend: ApiBackend | undefined
     scope.use(await startApi({ socketPath: socket }, { log: silentLog, backend: () => backend }))
     const { handlers, stop } = await startDeploys({ ...host, ...deps, hosts, path }, scope)

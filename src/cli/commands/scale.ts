@@ -15,7 +15,7 @@ export const command: CommandSpec = {
     option('--auto', 'let the settings and the traffic decide again'),
     option('--timeout <DURATION>', 'how long to wait (default: 2m); the change goes on'),
     option('--no-wait', 'do not wait'),
-    option('--reason <TEXT>', 'the reason, for the journal'),
+    option('--reason <TEXT>', 'the reason, for the event log'),
     option('--force', 'allow 0 for a service that gets requests'),
   ],
   notes:

@@ -1,6 +1,6 @@
 import { userInfo } from 'node:os'
 
-/** Returns the person who runs this command, for the journal. With `sudo`, that is not root. */
+/** Returns the person who runs this command, for the event log. With `sudo`, that is not root. */
 export function userName(): string {
   try {
     return process.env['SUDO_USER'] || userInfo().username

@@ -3,7 +3,7 @@ import type { ErrorAnswer } from './answers/index.ts'
 import type { RawAnswer } from './endpoints.ts'
 import type { Audit } from './route.ts'
 
-/** A `command` record of the journal. */
+/** A `command` record of the event log. */
 export interface AuditRecord {
   readonly actor: string
   readonly command: string
@@ -41,7 +41,7 @@ export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAn
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }
 
-/** Records refused requests, but so few that they cannot push the real history out of the journal. */
+/** Records refused requests, but so few that they cannot push the real history out of the event log. */
 export class Refusals implements Disposable {
   readonly #clock: Clock
   readonly #record: (record: AuditRecord) => void

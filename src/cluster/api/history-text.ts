@@ -13,7 +13,7 @@ const CHANGES_SHOWN = 3
 const TAGS_SHOWN = 4
 const NONE = '-'
 
-/** Formats a record. Ignores fields that are missing or of a wrong type: the journal cuts long records. */
+/** Formats a record. Ignores fields that are missing or of a wrong type: the event log cuts long records. */
 export function columnsOf(record: HistoryRecord): RecordColumns {
   const defaults = { who: NONE, what: record.kind, why: '', how: NONE, took: NONE }
   const columns = Object.entries(COLUMNS[record.kind]?.(record) ?? {})
@@ -72,7 +72,7 @@ const COLUMNS: Readonly<Record<string, (record: Fields) => Partial<RecordColumns
   agent: ({ node, event, version, pid, reason, missing }) => {
     if (event === 'gap')
       return {
-        who: 'journal',
+        who: 'event log',
         what: `${textOf(missing)} records are missing here`,
         why: textOf(reason),
       }

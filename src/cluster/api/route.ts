@@ -36,14 +36,14 @@ export interface Route {
   readonly isForBalancers?: true
   /** True if no secrets are hidden in the answer, because others have written its texts, or need its keys. */
   readonly showsSecrets?: true
-  /** Says how the journal gets the request if it comes with a key. Each change that a key allows needs this. */
+  /** Says how the event log gets the request if it comes with a key. Each change that a key allows needs this. */
   readonly audit?: Audit
 }
 
-/** Says how the journal gets an action of the dashboard. */
+/** Says how the event log gets an action of the dashboard. */
 export interface Audit {
   /** The same request on the command line: the words before and after the name of the server or service. */
   readonly command: readonly [before: string, after?: string]
-  /** The handler writes to the journal itself: only what it has `begun`, or all that it has `tried`. */
+  /** The handler writes to the event log itself: only what it has `begun`, or all that it has `tried`. */
   readonly handlerRecords: 'begun' | 'tried'
 }

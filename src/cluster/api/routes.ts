@@ -127,7 +127,7 @@ export const ROUTES = {
     showsSecrets: true,
   },
   'GET /v1/history': {
-    summary: 'Returns records of the journal, or the pools at a past time.',
+    summary: 'Returns records of the event log, or the pools at a past time.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
       what: params.subject.describe('Only records about this name or address.'),

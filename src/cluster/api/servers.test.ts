@@ -22,7 +22,7 @@ const folder = mkdtempSync(join(tmpdir(), 'muster-api-'))
 const [socketPath, keyedPath] = [join(folder, 'a.sock'), join(folder, 'keyed.sock')]
 const peer = { ip: '127.0.0.1', port: 0 }
 const keys = new Keys(join(folder, 'keys.json'), { clock: systemClock, log: silentLog })
-const journal: AuditRecord[] = []
+const eventLog: AuditRecord[] = []
 
 /** Each handler answers with its request. Each other node is the one on the port for other agents. */
 function backendOf(node: string): ApiBackend {
@@ -48,7 +48,7 @@ beforeAll(async () => {
   const peerDeps = { log: silentLog, balancerKey: BALANCER_KEY, backend: () => backendOf('web-1') }
   scope.use(await startPeerApi(peer, { keys: [RING_KEY] }, peerDeps))
   scope.use(await startApi({ socketPath }, deps))
-  const keyed = scope.use(new KeyedApi({ ...deps, keys, record: record => journal.push(record) }))
+  const keyed = scope.use(new KeyedApi({ ...deps, keys, record: record => eventLog.push(record) }))
   await keyed.listenForProxy(keyedPath, 'localhost')
 })
 afterAll(() => scope[Symbol.asyncDispose]())
@@ -188,13 +188,13 @@ test('another agent may read and restart, gets certificates only with the balanc
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })
 
-test('each change that a key allows gets into the journal, also if its handler never runs', async () => {
+test('each change that a key allows gets into the event log, also if its handler never runs', async () => {
   const secret = await keyFor('operator')
   const changes = (await allowedWithKey(secret)).filter(endpoint => !endpoint.startsWith('GET '))
-  journal.length = 0
+  eventLog.length = 0
   await allowedWithKey(secret)
-  expect(journal).toHaveLength(changes.length)
-  expect(journal).toContainEqual({
+  expect(eventLog).toHaveLength(changes.length)
+  expect(eventLog).toContainEqual({
     actor: 'operator@lb, dashboard',
     command: 'drain --undo',
     outcome: 'refused: server: the parameter is missing',

@@ -16,7 +16,7 @@ export interface LogRecord extends LogLine {
   readonly offset: number
   /** The fields of a request. Only a line of `access` in Muster's format has them. */
   readonly request?: RequestFields | undefined
-  /** The event of a record in `history`. `json` is the whole record of the journal, and `text` its sentence. */
+  /** The event of a record in `history`. `json` is the whole record of the event log, and `text` its sentence. */
   readonly event?: { readonly kind: string; readonly json: string } | undefined
   /** The size of a `gap`, if it is known. */
   readonly lostBytes?: number | undefined

@@ -1,9 +1,9 @@
-/** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the journal. */
+/** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the event log. */
 import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
 import { hintFor, messageOf, say } from '../../base/tools/index.ts'
 import { poolsIn } from '../../cluster/tags/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Engine } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Overrides } from './overrides.ts'
@@ -19,7 +19,7 @@ interface CommandDeps extends NameDeps {
   readonly overview: Overview
   readonly overrides: Overrides
   readonly state: Pick<SharedState, 'assertCanWrite'>
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
 }
 
 interface ScaleRequest {
@@ -73,12 +73,12 @@ async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
     if (number !== undefined) deps.state.assertCanWrite()
     const replicas = requireReplicas(await deps.overview.ask(service), service, deps)
     assertAllowed(replicas, request)
-    deps.journal.append({ ...record, outcome: 'done' }) // before the records of its effects
+    deps.eventLog.append({ ...record, outcome: 'done' }) // before the records of its effects
     await deps.overrides.set(replicas.name, number)
     return { name: replicas.name, number }
   } catch (failure) {
     const refusal = messageOf(failure)
-    deps.journal.append({ ...record, outcome: `refused: ${refusal}`, refusal })
+    deps.eventLog.append({ ...record, outcome: `refused: ${refusal}`, refusal })
     throw failure
   }
 }

@@ -1,15 +1,15 @@
 import { count, say } from '../../base/tools/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { Replicas } from './replicas.ts'
 import { toSentence } from './sentences.ts'
 
-/** Writes each change of the desired replicas to the journal, with its reason. */
+/** Writes each change of the desired replicas to the event log, with its reason. */
 export class NumberHistory {
-  readonly #journal: Pick<Journal, 'append'>
+  readonly #eventLog: Pick<EventLog, 'append'>
   #numbers = new Map<string, number>()
 
-  constructor(journal: Pick<Journal, 'append'>) {
-    this.#journal = journal
+  constructor(eventLog: Pick<EventLog, 'append'>) {
+    this.#eventLog = eventLog
   }
 
   /** Records each change of the desired replicas. The first value of a service is not recorded, because there is no earlier one to compare it with. */
@@ -18,7 +18,7 @@ export class NumberHistory {
       const before = this.#numbers.get(service) ?? after
       if (before === after) continue
       const what = say`${service}: ${before} → ${count(after, 'replica')}`
-      this.#journal.append({
+      this.#eventLog.append({
         kind: 'scale',
         service,
         pool,

@@ -5,7 +5,7 @@ import {
   type RequestOf,
 } from '../../cluster/api/index.ts'
 import type { Random } from '../../base/tools/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
 import { withCurrentEnvFiles } from './env-files.ts'
 import { toSentence } from './sentences.ts'
@@ -14,7 +14,7 @@ export interface ReleasesDeps {
   readonly node: string
   readonly random: Random
   readonly supervisor: Supervisor
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   /** Reads the configuration files. @throws ConfigError */
   readonly servicesInFiles: () => readonly ServiceSpec[]
 }
@@ -43,7 +43,7 @@ export class Releases {
     { service, user: actor = 'operator' }: RequestOf<'POST /v1/release'>,
     from: 'in-force' | 'files',
   ) {
-    const { node, random, supervisor, journal, servicesInFiles } = this.#deps
+    const { node, random, supervisor, eventLog, servicesInFiles } = this.#deps
     const specs = from === 'files' ? servicesInFiles() : supervisor.wanted('configuration')
     const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)
     if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
@@ -57,10 +57,10 @@ export class Releases {
     const release: Release = { id: random.float().toString(36).slice(2), run }
     this.#last.set(service, release)
     const record = { kind: 'command', actor, command: `release ${service}` } as const
-    journal.append({ ...record, outcome: 'begun' })
+    eventLog.append({ ...record, outcome: 'begun' })
     void run.ended.then(end => {
       release.end = end
-      journal.append({
+      eventLog.append({
         ...record,
         outcome: end.code === 'release-done' ? 'done' : `failed: ${toSentence(end)}`,
       })

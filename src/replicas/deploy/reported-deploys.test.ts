@@ -12,7 +12,7 @@ function setUp() {
   return {
     clock,
     records,
-    deploys: new ReportedDeploys({ clock, log: silentLog, journal: { append } }),
+    deploys: new ReportedDeploys({ clock, log: silentLog, eventLog: { append } }),
   }
 }
 

@@ -1,6 +1,6 @@
 import { NotFoundError, RefusedError, type ReportJob, type RequestOf } from '../../cluster/api/index.ts'
 import { type Clock, formatCount, Listeners, type Log, type Timer } from '../../base/tools/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 
 /** The summary of a deploy that its agent sends to the balancers. */
 export type DeployProgress = RequestOf<'POST /v1/deploy-progress'>
@@ -8,7 +8,7 @@ export type DeployProgress = RequestOf<'POST /v1/deploy-progress'>
 interface DeploysDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
 }
 
 interface Deploy {
@@ -101,7 +101,7 @@ export class ReportedDeploys implements Disposable {
     if (deploy.progress.stoppedBy !== undefined) return
     deploy.progress = { ...deploy.progress, stoppedBy: actor }
     const command = `restart ${deploy.progress.service} --stop`
-    this.#deps.journal.append({ kind: 'command', actor, command, outcome: 'done' })
+    this.#deps.eventLog.append({ kind: 'command', actor, command, outcome: 'done' })
   }
 
   #expire(deploy: Deploy): void {
@@ -116,7 +116,7 @@ export class ReportedDeploys implements Disposable {
 
   #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
     const command = `restart ${service} --everywhere`
-    this.#deps.journal.append({ kind: 'command', actor, command, outcome })
+    this.#deps.eventLog.append({ kind: 'command', actor, command, outcome })
   }
 }
 

@@ -1,6 +1,6 @@
 import type { Handlers } from '../../cluster/api/index.ts'
 import { type Clock, type Log, type Scope, StateFile } from '../../base/tools/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { Hosts } from './hosts.ts'
 import { DeployJobs } from './jobs.ts'
@@ -11,7 +11,7 @@ import { ReportedDeploys } from './reported-deploys.ts'
 interface DeploysDeps extends ReleasesDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly hosts: Hosts
   readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
   /** The file that keeps how far the last deploys have come. */

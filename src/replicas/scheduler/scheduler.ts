@@ -21,7 +21,7 @@ import type { Call, Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { Drains } from '../../balancer/drain/index.ts'
-import type { Journal } from '../../base/journal/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
 import {
   type Cause,
   type Effect,
@@ -48,7 +48,7 @@ interface SchedulerDeps {
   readonly state: SharedState
   readonly supervisor: Supervisor
   readonly tags: NodeTags
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly memory: HostMemory
   /** The numbers from `muster scale`. */
   readonly overrides: {
@@ -365,7 +365,7 @@ export class Scheduler {
 
   /** @returns true if this host's replicas have changed */
   #perform(effect: Effect): boolean {
-    const { supervisor, journal, log } = this.#deps
+    const { supervisor, eventLog, log } = this.#deps
     if (effect.kind === 'ask') {
       void this.#ask(effect)
       return false
@@ -382,7 +382,7 @@ export class Scheduler {
     } as const
     const what = toSentence(why)
     log.info({ service }, what)
-    journal.append({
+    eventLog.append({
       kind: 'scale',
       service,
       what,

@@ -130,7 +130,7 @@ export const TROUBLES: Readonly<Record<string, Trouble>> = {
     hasSmallDisk: true,
     cause: async shop => {
       await shop.tier.exec('sh', '-c', `cat /dev/zero > ${shop.lb.directory}/s/full; true`)
-      // The journal needs a new block of the disk only after some records.
+      // The event log needs a new block of the disk only after some records.
       for (let i = 0; i < 4; i++)
         await shop.tier.exec(
           process.execPath,

@@ -1,6 +1,6 @@
 /** Lists that code needs at run time. They have a file of their own, so that nobody loads the schemas for them. */
 
-/** The kinds of journal records. */
+/** The kinds of event log records. */
 export const HISTORY_KINDS = [
   'member',
   'service',

@@ -94,7 +94,7 @@ export const CheckRecord = record('check', {
 export const AgentRecord = record('agent', {
   event: z
     .enum(['started', 'stopped', 'handed over', 'gap'])
-    .describe('`gap`: the journal could not be written for some time.'),
+    .describe('`gap`: the event log could not be written for some time.'),
   node: text.optional(),
   version: text.optional(),
   pid: integer.optional(),
@@ -136,10 +136,10 @@ export const HistoryRecord = z
     ScaleRecord,
     AddressRecord,
   ])
-  .describe('A record of the journal.')
+  .describe('A record of the event log.')
 export type HistoryRecord = Infer<typeof HistoryRecord>
 
-const begins = isoTime.optional().describe("Time of the journal's oldest record.")
+const begins = isoTime.optional().describe("Time of the event log's oldest record.")
 
 export const HistoryPage = z.object({
   records: z.array(HistoryRecord).describe('Sorted by index.'),
@@ -148,14 +148,14 @@ export const HistoryPage = z.object({
   ),
   begins,
   damaged: integer.describe('Number of damaged records that were skipped.'),
-  problem: text.optional().describe('Why the journal cannot be written at the moment.'),
+  problem: text.optional().describe('Why the event log cannot be written at the moment.'),
 })
 export type HistoryPage = Infer<typeof HistoryPage>
 
 export const HistoryPools = z
   .object({
     at: isoTime,
-    known: boolean.describe('False if the journal begins after `at`.'),
+    known: boolean.describe('False if the event log begins after `at`.'),
     servers: z.array(
       z.object({
         pool: text,

@@ -46,7 +46,7 @@ export const WhyReport = z.object({
     .optional()
     .describe('Its failed requests of the last ten minutes, on all balancers. One list for each pool.'),
   evidence: z.array(WhyEvidence),
-  records: z.array(HistoryRecord).describe("The journal's newest records about the subject."),
+  records: z.array(HistoryRecord).describe("The event log's newest records about the subject."),
   silent: texts.describe('Nodes that did not answer.'),
   needsKey: boolean
     .optional()

@@ -18,7 +18,7 @@ import { Streams } from './streams.ts'
 interface KeyedApiDeps extends ApiDeps {
   readonly clock: Clock
   readonly keys: Keys
-  /** Writes to the journal. */
+  /** Writes to the event log. */
   readonly record: (record: AuditRecord) => void
 }
 
@@ -96,7 +96,7 @@ export class KeyedApi implements AsyncDisposable {
     await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
   }
 
-  /** Answers in the name of the key's user, and takes care that an action is in the journal. */
+  /** Answers in the name of the key's user, and takes care that an action is in the event log. */
   async #answerWithKey(
     request: Received,
     response: ServerResponse,

@@ -1,4 +1,4 @@
-import type { Journal, JournalRecord } from '../../../base/journal/index.ts'
+import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { LogRecord } from '../record.ts'
 import type { LogLine } from '../sink.ts'
 
@@ -16,9 +16,9 @@ export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { reado
 /** The things that only a running node knows about its logs. */
 export interface HostLogs {
   readonly node: string
-  readonly journal: Pick<Journal, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
+  readonly eventLog: Pick<EventLog, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>
   /** Interprets a stored line, as `muster logs` does. @returns undefined for a line that is not shipped */
   readonly contentOf: (log: string, text: string) => Content | undefined
   /** Returns the sentence for a record of the history. */
-  readonly sentenceOf: (event: JournalRecord) => string
+  readonly sentenceOf: (event: EventLogRecord) => string
 }

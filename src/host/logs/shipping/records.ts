@@ -1,5 +1,5 @@
-/** Makes records of stored lines and of the journal. */
-import type { JournalRecord } from '../../../base/journal/index.ts'
+/** Makes records of stored lines and of the event log. */
+import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import { ACCESS_LOG, serviceOf } from '../drivers/logs.ts'
 import type { LogRecord } from '../record.ts'
 import type { Content, HostLogs, OwnLine } from './host-logs.ts'
@@ -47,7 +47,7 @@ export class Records {
     return severity === undefined ? record : { ...record, severity }
   }
 
-  ofEvent(event: JournalRecord): LogRecord {
+  ofEvent(event: EventLogRecord): LogRecord {
     const shown = { ...event, at: new Date(event.at).toISOString() }
     return {
       ...this.#origin,

@@ -594,7 +594,7 @@ const SITUATIONS: readonly Situation[] = [
     balancer({ detections: [{ detector: 'mass disappearance', pool: 'web', failed: 2, of: 2 }] }),
     ['2 of 2 servers', 'pool web'],
   ],
-  ['journal', 'error', node({ journalProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
+  ['event-log', 'error', node({ eventLogProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
   [
     'failed-members',
     'warning',

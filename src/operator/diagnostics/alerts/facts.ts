@@ -120,7 +120,7 @@ export interface Facts extends AgentFacts {
   readonly scaled: readonly Replicas[]
   /** Wall clock time in ms, for the age of drains and records. */
   readonly nowMs: number
-  /** The journal's records about the search term or this node, the newest last. */
+  /** The event log's records about the search term or this node, the newest last. */
   readonly records: readonly HistoryRecord[]
   /** The containers with labels that the question is about. */
   readonly containers?: readonly ContainerSite[]
@@ -138,7 +138,7 @@ export interface Facts extends AgentFacts {
   readonly environments: readonly EnvironmentFacts[]
   /** True if other agents cannot be asked, because the ring has no key. */
   readonly needsKey: boolean
-  readonly journalProblem?: string | undefined
+  readonly eventLogProblem?: string | undefined
   /** Agents that did not answer. */
   readonly silent: readonly string[]
 }

@@ -457,8 +457,8 @@ export const NODE_RULES: readonly Rule<Named>[] = [
     return detection && { ...c, detection }
   }),
   ruleFor(
-    'journal',
-    c => c.facts.journalProblem !== undefined && { ...c, problem: c.facts.journalProblem },
+    'event-log',
+    c => c.facts.eventLogProblem !== undefined && { ...c, problem: c.facts.eventLogProblem },
   ),
   ruleFor('drift', c => {
     const drift = recentDrift(c)

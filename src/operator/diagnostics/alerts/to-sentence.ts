@@ -1,4 +1,4 @@
-/** Joins the sentences of all modules, for reports, the journal and the log. */
+/** Joins the sentences of all modules, for reports, the event log and the log. */
 import { CERTIFICATE_SENTENCES, type CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import { type Log, type LogFields, sentenceMaker } from '../../../base/tools/index.ts'
 import { type Rollout, ROLLOUT_SENTENCES } from '../../../replicas/deploy/sentences.ts'
@@ -50,7 +50,7 @@ export const toSentence = sentenceMaker<
   CodedMessage | Detection | MissingSetting | Pick<DriftReport, 'outcome'>
 >(SENTENCES)
 
-/** Returns the two fields that reports and journal records have: the message, and its sentence. */
+/** Returns the two fields that reports and event log records have: the message, and its sentence. */
 export function reasonFields<R extends CodedMessage>(
   why: R,
 ): { readonly reason: string; readonly why: R } {

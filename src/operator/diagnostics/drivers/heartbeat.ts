@@ -22,7 +22,7 @@ export class Heartbeat {
     return Math.round(Math.max(await timeOf(this.#inMemory), await timeOf(this.#onDisk)))
   }
 
-  /** Never throws. Without the files, the next agent takes the time of the journal's last record. */
+  /** Never throws. Without the files, the next agent takes the time of the event log's last record. */
   async beat(atMs: number): Promise<void> {
     await touch(this.#inMemory, atMs)
     if (Math.abs(atMs - this.#diskAtMs) < DISK_PAUSE_MS) return

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { JournalRecord } from '../../../base/journal/index.ts'
+import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import { Changes } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
@@ -7,7 +7,7 @@ import { ContainerChanges } from './container-changes.ts'
 function rowsOf(...entries: [second: number, entry: object][]): string[] {
   const changes = new Changes()
   for (const [index, [second, entry]] of entries.entries())
-    changes.add({ index, at: second * 1_000, ...entry } as JournalRecord)
+    changes.add({ index, at: second * 1_000, ...entry } as EventLogRecord)
   const rows = changes.list(3_000_000).map(({ what, why }) => (why === '' ? what : `${what}: ${why}`))
   return rows.reverse()
 }

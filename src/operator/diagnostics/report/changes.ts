@@ -1,7 +1,7 @@
-/** Picks the journal's records that a person wants to see on the dashboard. */
+/** Picks the event log's records that a person wants to see on the dashboard. */
 import { columnsOf, type HistoryRecord, type ReportChange } from '../../../cluster/api/index.ts'
 import { formatAge } from '../../../base/tools/index.ts'
-import type { JournalRecord } from '../../../base/journal/index.ts'
+import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import type { EndedTraffic } from '../traffic/silence.ts'
 import { NOTIFY } from './notifier.ts'
 
@@ -19,7 +19,7 @@ const TROUBLES_MAX = 50
 const NAMED_MAX = 4
 
 type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
-type RecordOf<Kind> = Extract<JournalRecord, { kind: Kind }>
+type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
 /** The last changes of the site. A change that repeats is listed once, with its number. */
 export class Changes {
@@ -28,7 +28,7 @@ export class Changes {
   /** The time without a quiet moment that goes on now, and the rows that it has had. */
   #trouble: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
 
-  add(record: JournalRecord): void {
+  add(record: EventLogRecord): void {
     const change = this.#changeOf(record)
     if (change !== undefined) this.addChange({ ...change, atMs: record.at })
   }
@@ -45,7 +45,7 @@ export class Changes {
     this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
   }
 
-  /** Adds traffic that has ended at once, but did not look like visitors. The journal does not have it. */
+  /** Adds traffic that has ended at once, but did not look like visitors. The event log does not have it. */
   addEndedTraffic({ atMs, rate, addresses }: EndedTraffic): void {
     const from = addresses === 0 ? '' : `, from ${addresses} address${addresses === 1 ? '' : 'es'}`
     const change = { what: 'The traffic has ended', why: `${rate} requests a second${from}`, who: '' }
@@ -62,7 +62,7 @@ export class Changes {
     )
   }
 
-  #changeOf(record: JournalRecord): Omit<Change, 'atMs'> | undefined {
+  #changeOf(record: EventLogRecord): Omit<Change, 'atMs'> | undefined {
     const { what, why, who, how } = columnsOf(record as unknown as HistoryRecord)
     if (record.kind === 'command' && record.actor === NOTIFY)
       return record.outcome === 'done'

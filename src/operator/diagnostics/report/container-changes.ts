@@ -6,7 +6,7 @@ import type { ContainerSite } from '../../../balancer/routes/index.ts'
 const FIRST_LIST_MS = 15_000
 const NAMED_MAX = 4
 
-/** Finds the containers with labels that have started or stopped. The journal does not have that. */
+/** Finds the containers with labels that have started or stopped. The event log does not have that. */
 export class ContainerChanges {
   /** The alive hosts, each with the names of its running containers. */
   #hosts = new Map<string, { readonly sinceMs: number; readonly running: readonly string[] }>()

@@ -11,7 +11,7 @@ test.for([
   let beatAtMs: number = previousBeatMs
   const gaps = new Gaps({
     clock,
-    journal: { lastIndex: 0, read: () => Promise.resolve({ records: [], more: false, damaged: 0 }) },
+    eventLog: { lastIndex: 0, read: () => Promise.resolve({ records: [], more: false, damaged: 0 }) },
     heartbeat: { read: async () => beatAtMs, beat: async atMs => void (beatAtMs = atMs) },
     onGap() {},
   })

@@ -1,12 +1,12 @@
 import type { Clock } from '../../../base/tools/index.ts'
-import type { Journal } from '../../../base/journal/index.ts'
+import type { EventLog } from '../../../base/event-log/index.ts'
 import type { Heartbeat } from '../drivers/heartbeat.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { Gap } from './summary.ts'
 
 interface GapsDeps {
   readonly clock: Clock
-  readonly journal: Pick<Journal, 'read' | 'lastIndex'>
+  readonly eventLog: Pick<EventLog, 'read' | 'lastIndex'>
   readonly heartbeat: Pick<Heartbeat, 'read' | 'beat'>
   readonly onGap: (gap: Gap) => void
 }
@@ -33,9 +33,9 @@ export class Gaps {
 
   /** Finds the gap since the previous agent. Call it just before the first summary. */
   async start(): Promise<void> {
-    const { journal, heartbeat, clock } = this.#deps
-    const before = journal.lastIndex + 1 // later records are this agent's own
-    const [summary] = (await journal.read({ kinds: ['status'], before, limit: 1 })).records
+    const { eventLog, heartbeat, clock } = this.#deps
+    const before = eventLog.lastIndex + 1 // later records are this agent's own
+    const [summary] = (await eventLog.read({ kinds: ['status'], before, limit: 1 })).records
     const sinceMs = Math.max(await heartbeat.read(), summary?.at ?? 0)
     if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#add(sinceMs)
     this.#beatAtMs = clock.nowMs()

@@ -306,17 +306,17 @@ test('the end of a load test is no outage, and the silence of real visitors is `
 })
 
 test('the summary names one trouble, and the others are listed beside it', () => {
-  const second = { servers: { 'web-1': HANGS, 'web-2': HANGS }, facts: { journalProblem: 'ENOSPC' } }
+  const second = { servers: { 'web-1': HANGS, 'web-2': HANGS }, facts: { eventLogProblem: 'ENOSPC' } }
   const { after, tracker } = balancer()
   expect(after(1, second)).toBe(
     'degraded: The disk of lb-1 is full or read-only. Users are not affected.',
   )
-  expect(tracker.named?.code).toBe('journal')
+  expect(tracker.named?.code).toBe('event-log')
   const codes = () => new Set(tracker.firing.groupsOf(tracker.firing.alerts).map(({ code }) => code))
   after(1, { ...second, servers: ALL_DOWN, failed: 5 })
-  expect(codes()).toEqual(new Set(['journal', 'pool-empty', 'refused-connection']))
+  expect(codes()).toEqual(new Set(['event-log', 'pool-empty', 'refused-connection']))
   after(3, { ...second, servers: ALL_DOWN, haproxy: 'halted' })
-  expect(codes()).toEqual(new Set(['haproxy-halted', 'journal']))
+  expect(codes()).toEqual(new Set(['haproxy-halted', 'event-log']))
 })
 
 test('a drained host that is switched off is no outage', () => {

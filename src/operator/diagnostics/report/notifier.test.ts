@@ -50,7 +50,7 @@ function ring() {
       clock,
       log: silentLog,
       node,
-      journal: { append: () => undefined } as never,
+      eventLog: { append: () => undefined } as never,
       file,
       command: () => command,
     })

@@ -15,7 +15,7 @@ import {
   say,
   type StateFile,
 } from '../../../base/tools/index.ts'
-import type { Journal } from '../../../base/journal/index.ts'
+import type { EventLog } from '../../../base/event-log/index.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 
 /** The alerts that were firing at the last message in the ring. */
@@ -42,7 +42,7 @@ interface NotifierDeps {
   readonly clock: Clock
   readonly log: Log
   readonly node: string
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is in force. */
   readonly command: () => string | undefined
@@ -61,7 +61,7 @@ const PEER_WAIT_MS = 5_000
 /** A command that fails runs again, because the network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
 const NAMED_MAX = 10
-/** The actor in the journal. */
+/** The actor in the event log. */
 export const NOTIFY = 'notify'
 /** The status `outage` begins and ends like an alert. No alert has this id. */
 const OUTAGE = ''
@@ -186,7 +186,7 @@ export class Notifier {
     begun: readonly SharedAlert[],
     ended: Notified['alerts'],
   ): Promise<void> {
-    const { clock, log, journal, node } = this.#deps
+    const { clock, log, eventLog, node } = this.#deps
     const before = this.#notified?.alerts ?? []
     const kept = before.filter(alert => !ended.includes(alert))
     const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
@@ -208,7 +208,7 @@ export class Notifier {
     this.#isRunning = false
     if (this.#stopped.signal.aborted) return
     const tookMs = Math.round(clock.nowMs() - startedMs)
-    journal.append({
+    eventLog.append({
       kind: 'command',
       actor: NOTIFY,
       command: `${message.status}: ${message.summary}`,

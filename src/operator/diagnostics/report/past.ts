@@ -7,17 +7,17 @@ import {
   type Summary,
 } from '../../../cluster/api/index.ts'
 import { groupBy } from '../../../base/tools/index.ts'
-import type { Journal, JournalQuery, PoolServer } from '../../../base/journal/index.ts'
+import type { EventLog, EventLogQuery, PoolServer } from '../../../base/event-log/index.ts'
 import { type Impact, IMPACTS } from '../alerts/impacts.ts'
 import { Timeline } from './timeline.ts'
 import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
 
-/** Limits for the memory, together about 15 MB. Older times come from the journal. */
+/** Limits for the memory, together about 15 MB. Older times come from the event log. */
 const SUMMARIES_MAX = 7_200
 const ROWS_MAX = 40_000
-/** A record for each failed request would push all others out of the journal. */
+/** A record for each failed request would push all others out of the event log. */
 const RECORD_PAUSE_MS = 60_000
-/** After this time, even a trouble without a known cause goes into the journal. */
+/** After this time, even a trouble without a known cause goes into the event log. */
 const NOTABLE_MS = 10_000
 
 interface Recorded {
@@ -27,16 +27,16 @@ interface Recorded {
   readonly atMs: number
 }
 
-/** Remembers what the dashboard has shown: all of it in memory, and the summaries also in the journal. */
+/** Remembers what the dashboard has shown: all of it in memory, and the summaries also in the event log. */
 export class Past {
-  readonly #journal: Journal
+  readonly #eventLog: EventLog
   readonly #summaries = new Timeline<Summary>(SUMMARIES_MAX)
   readonly #reports = new Timeline<HealthReport>(ROWS_MAX)
   #lastJson = { summary: '', report: '' }
   #recorded: Recorded | undefined
 
-  constructor(journal: Journal) {
-    this.#journal = journal
+  constructor(eventLog: EventLog) {
+    this.#eventLog = eventLog
   }
 
   add({ atMs, report: whole }: ReportMoment): void {
@@ -63,7 +63,7 @@ export class Past {
   }
 
   /**
-   * Writes a new summary to the journal. If only its numbers have changed, does so once a minute.
+   * Writes a new summary to the event log. If only its numbers have changed, does so once a minute.
    * @param impact the worst impact on any balancer
    * @param isSymptom true if no alert names a cause
    */
@@ -86,38 +86,38 @@ export class Past {
     if (isDue) this.#write(kept, impact, atMs, isSymptom)
   }
 
-  /** Returns the summary of a time. Older times come from the journal, which has only the notable summaries. */
+  /** Returns the summary of a time. Older times come from the event log, which has only the notable summaries. */
   async summaryAt(atMs: number): Promise<Summary | undefined> {
     const known = this.#summaries.at(atMs)
     if (known !== undefined) return known
-    const read = async (query: JournalQuery) =>
-      (await this.#journal.read({ kinds: ['status'], limit: 1, ...query })).records[0]
+    const read = async (query: EventLogQuery) =>
+      (await this.#eventLog.read({ kinds: ['status'], limit: 1, ...query })).records[0]
     const record = await read({ untilMs: atMs })
     if (record?.kind !== 'status') return undefined
     // The record of a gap is written at its end.
     const next = await read({ after: record.index })
     if (next?.kind === 'status' && next.status === 'unknown' && (next.sinceMs ?? 0) <= atMs)
       return summaryIn(next)
-    const detail = `${record.detail} This is the journal's last summary before that time.`.trim()
+    const detail = `${record.detail} This is the event log's last summary before that time.`.trim()
     return { ...summaryIn(record), detail }
   }
 
-  /** @param now gives the parts that the journal does not have. @throws NotFoundError */
+  /** @param now gives the parts that the event log does not have. @throws NotFoundError */
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const summary = await this.summaryAt(atMs)
     if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
     const shown = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
-    const report = shown ?? (await this.#reportInJournal(atMs, now))
+    const report = shown ?? (await this.#reportInEventLog(atMs, now))
     return { atMs, report: { ...report, summary } }
   }
 
   #write(summary: Summary, impact: Impact | 'unknown', atMs: number, isSymptom = false): void {
     this.#recorded = { summary, impact, isSymptom, atMs }
-    this.#journal.append({ kind: 'status', ...summaryIn(summary) })
+    this.#eventLog.append({ kind: 'status', ...summaryIn(summary) })
   }
 
-  async #reportInJournal(atMs: number, now: HealthReport): Promise<HealthReport> {
-    const byPool = groupBy((await this.#journal.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
+  async #reportInEventLog(atMs: number, now: HealthReport): Promise<HealthReport> {
+    const byPool = groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
     const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
     const pools = [...names].map(name => ({
       name,

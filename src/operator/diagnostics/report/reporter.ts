@@ -25,7 +25,7 @@ import {
 } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import type { Journal, JournalRecord } from '../../../base/journal/index.ts'
+import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { titleText, toShared } from '../alerts/groups.ts'
 import type { RequestAlert } from '../alerts/request-alert.ts'
@@ -59,7 +59,7 @@ export interface ReporterDeps {
   readonly traffic: SiteTraffic
   readonly peers: Peers
   readonly supervisor: Supervisor
-  readonly journal: Journal
+  readonly eventLog: EventLog
   /** The configuration in force. */
   readonly config: () => {
     readonly run_dir: string
@@ -127,21 +127,21 @@ export class Reporter {
 
   constructor(deps: ReporterDeps) {
     const { clock, log, serf } = deps.sources
-    const { journal, config } = deps
+    const { eventLog, config } = deps
     this.#deps = deps
-    this.past = new Past(journal)
+    this.past = new Past(eventLog)
     this.#others = new OtherBalancers({ serf, clock, peers: deps.peers }, () => this.wake())
     this.#notifier = new Notifier({
       clock,
       log,
-      journal,
+      eventLog,
       node: serf.local().name,
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
     })
     this.#gaps = new Gaps({
       clock,
-      journal,
+      eventLog,
       heartbeat: new Heartbeat(config()),
       onGap: gap => {
         this.past.addGap(serf.local().name, gap)
@@ -154,15 +154,15 @@ export class Reporter {
   }
 
   async start(scope: Scope): Promise<void> {
-    const { sources, balancing, supervisor, journal } = this.#deps
+    const { sources, balancing, supervisor, eventLog } = this.#deps
     const wake = () => this.wake()
-    for (const record of (await journal.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
+    for (const record of (await eventLog.read({ kinds: CHANGE_KINDS, limit: 300 })).records)
       this.#changes.add(record)
     await this.#notifier.load()
     // Each change of a member, a service or a server has a record.
-    scope.defer(journal.listeners.add(wake))
-    scope.defer(journal.listeners.add(record => this.#changes.add(record)))
-    scope.defer(journal.listeners.add(record => this.#countMove(record)))
+    scope.defer(eventLog.listeners.add(wake))
+    scope.defer(eventLog.listeners.add(record => this.#changes.add(record)))
+    scope.defer(eventLog.listeners.add(record => this.#countMove(record)))
     scope.defer(sources.serf.onChange(wake))
     scope.defer(
       supervisor.onChange(({ owner, state }) => {
@@ -329,7 +329,7 @@ export class Reporter {
   }
 
   /** The first active balancer that this agent sees is no move. */
-  #countMove(record: JournalRecord): void {
+  #countMove(record: EventLogRecord): void {
     if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
       this.#moves.set(record.address, (this.#moves.get(record.address) ?? 0) + 1)
   }

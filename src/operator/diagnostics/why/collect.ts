@@ -9,7 +9,7 @@ import { type Clock, deferred, formatAddress, ipToBytes } from '../../../base/to
 import { addressUseOf } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
-import type { JournalQuery } from '../../../base/journal/index.ts'
+import type { EventLogQuery } from '../../../base/event-log/index.ts'
 import { appliesTo, memberOf, SERVER_NAME, toNamedServer } from '../../../balancer/pool/index.ts'
 import { findReplicas } from '../../../replicas/autoscaler/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
@@ -32,10 +32,10 @@ import { environmentsOf, localFacts } from './local-facts.ts'
 import { runsServices } from './other-agents.ts'
 import { findSites } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { matchesMember, nameInJournal } from './search-term.ts'
+import { matchesMember, nameInEventLog } from './search-term.ts'
 
 const PROBE_MS = 1_500
-/** Time limit for reading drains, journal or files. The API's client waits 10 s in total. */
+/** Time limit for reading drains, event log or files. The API's client waits 10 s in total. */
 const READ_TIMEOUT_MS = 4_000
 const RECORDS_MAX = 60
 /** Members that fail within this time of each other probably have one cause. */
@@ -47,7 +47,7 @@ const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'addr
 
 /**
  * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
- * @param isQuick probes no server, does not read the journal, and reads the files only after an
+ * @param isQuick probes no server, does not read the event log, and reads the files only after an
  * error. Asks no other agent, but uses their last answers
  */
 export async function collectFacts(
@@ -55,7 +55,7 @@ export async function collectFacts(
   searchTerm?: string,
   { isQuick = false } = {},
 ): Promise<Facts> {
-  const { serf, balancer, journal, clock } = sources
+  const { serf, balancer, eventLog, clock } = sources
   const node = serf.local().name
   const known = sources.overview.known()
   const replicas = findReplicas(known, searchTerm)
@@ -73,7 +73,7 @@ export async function collectFacts(
   const recordQuery =
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
-      : { subject: nameInJournal(searchTerm, own.servers) }
+      : { subject: nameInEventLog(searchTerm, own.servers) }
   const [others, drains, records, balancerFacts, scaled, addresses, differences] = await Promise.all([
     isQuick
       ? { answers: [...sources.others.lastAnswers()], silent: [] }
@@ -121,7 +121,7 @@ export async function collectFacts(
       host.environments.map(found => ({ ...found, node })),
     ),
     needsKey: sources.others.needsKey,
-    journalProblem: journal.problem,
+    eventLogProblem: eventLog.problem,
     silent: others.silent,
   }
 }
@@ -228,8 +228,11 @@ async function readAddresses(sources: Sources, searchTerm = ''): Promise<readonl
   return (mayBeAboutOne && (await withLimit(clock, sources.askForAddresses()))) || []
 }
 
-async function readRecords({ clock, journal }: Sources, query: JournalQuery): Promise<HistoryRecord[]> {
-  const page = await withLimit(clock, journal.read({ ...query, limit: RECORDS_MAX }))
+async function readRecords(
+  { clock, eventLog }: Sources,
+  query: EventLogQuery,
+): Promise<HistoryRecord[]> {
+  const page = await withLimit(clock, eventLog.read({ ...query, limit: RECORDS_MAX }))
   return (page?.records ?? []).map(record => ({ ...record, at: new Date(record.at).toISOString() }))
 }
 

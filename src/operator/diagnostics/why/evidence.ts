@@ -30,7 +30,7 @@ const SHOWN_MAX = 40
 
 /** Returns one block of facts for each service, member, server, drain and detection that concerns the question. */
 export function evidenceOf(facts: Facts): WhyEvidence[] {
-  const { node, balancer, journalProblem, searchTerm } = facts
+  const { node, balancer, eventLogProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
   const subjects = [...facts.members, ...facts.servers]
   const isRelevant = (name: string) =>
@@ -63,9 +63,9 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     ...detections.map(detection => detectionEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
     ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
-    ...(journalProblem === undefined
+    ...(eventLogProblem === undefined
       ? []
-      : [block('balancer', 'journal', node, { problem: journalProblem })]),
+      : [block('balancer', 'event-log', node, { problem: eventLogProblem })]),
   ]
 }
 

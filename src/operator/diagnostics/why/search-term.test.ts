@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { matchesMember, matchesServer, nameInJournal } from './search-term.ts'
+import { matchesMember, matchesServer, nameInEventLog } from './search-term.ts'
 
 const SERVER = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
 
@@ -31,12 +31,12 @@ test('why finds a member by the same names, even if none of its services is read
   expect(matchesMember('api/web-1', member({ 'pool.web': '3000' }), 'web')).toBe(false)
 })
 
-test('why looks up records by the name that the journal uses', () => {
+test('why looks up records by the name that the event log uses', () => {
   const servers = [{ pool: 'web', name: 'web-1', address: '10.0.0.7:3000' }]
   for (const name of ['web-1', 'web/web-1', 'web-1:3000', 'web/web-1:3000'])
-    expect(nameInJournal(name, servers)).toBe('web-1')
+    expect(nameInEventLog(name, servers)).toBe('web-1')
   expect(
-    nameInJournal('web-2:3001', [{ pool: 'web', name: 'web-2:3001', address: '10.0.0.7:3001' }]),
+    nameInEventLog('web-2:3001', [{ pool: 'web', name: 'web-2:3001', address: '10.0.0.7:3001' }]),
   ).toBe('web-2:3001')
-  expect(nameInJournal('10.0.0.7:3000', servers)).toBe('10.0.0.7:3000')
+  expect(nameInEventLog('10.0.0.7:3000', servers)).toBe('10.0.0.7:3000')
 })

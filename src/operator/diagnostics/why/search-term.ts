@@ -25,8 +25,8 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }
 
-/** Converts a search term to the name that the journal uses for one of these servers. */
-export function nameInJournal(
+/** Converts a search term to the name that the event log uses for one of these servers. */
+export function nameInEventLog(
   searchTerm: string,
   servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],
 ): string {

@@ -8,7 +8,7 @@ import type {
 } from '../../../cluster/api/index.ts'
 import type { Clock, Log } from '../../../base/tools/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
-import type { Journal } from '../../../base/journal/index.ts'
+import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ContainerSite } from '../../../balancer/routes/index.ts'
 import type { Overview } from '../../../replicas/autoscaler/index.ts'
 import type { Engine } from '../../../gossip/serf/index.ts'
@@ -49,7 +49,7 @@ export interface Sources {
   readonly others: OtherAgents
   readonly overview: Pick<Overview, 'known' | 'ask'>
   readonly hasJoinList: boolean
-  readonly journal: Pick<Journal, 'read' | 'problem'>
+  readonly eventLog: Pick<EventLog, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]
   /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
   readonly containers: () => readonly ContainerSite[]

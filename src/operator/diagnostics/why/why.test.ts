@@ -79,7 +79,7 @@ function sources(...others: SerfMember[]): Sources {
     ownSinks: () => [],
     sinceOf: () => undefined,
     serf: serf as never,
-    journal: { read: async () => ({ records: [] }) as never, problem: undefined },
+    eventLog: { read: async () => ({ records: [] }) as never, problem: undefined },
     others: new OtherAgents({ serf: serf as never, clock, peers }),
     drains: async () => [],
     containers: () => [],

@@ -18,7 +18,7 @@ import { evidenceOf } from './evidence.ts'
 import { scaleReport } from './scale.ts'
 import { namesOf } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { nameInJournal } from './search-term.ts'
+import { nameInEventLog } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
@@ -26,7 +26,7 @@ const FURTHER_ALERTS_MAX = 32
 
 /**
  * @param askForFigures asks all balancers for their last minutes
- * @throws NotFoundError if the ring, HAProxy, this host and the journal all lack the name
+ * @throws NotFoundError if the ring, HAProxy, this host and the event log all lack the name
  */
 export async function whyReport(
   sources: Sources,
@@ -107,10 +107,10 @@ function alertReport(alert: Alert, { sinceOf }: Sources): AlertReport {
   return { code: codeOf(alert), subject, level, sinceMs, sentence: sentenceOf(alert) }
 }
 
-/** Returns the alert `gone` if only the journal still contains the name. */
+/** Returns the alert `gone` if only the event log still contains the name. */
 function goneAlert(facts: Facts): Alert | undefined {
   if (lastProofOfExistence(facts) === undefined) return undefined
-  const name = nameInJournal(facts.searchTerm ?? '', facts.servers)
+  const name = nameInEventLog(facts.searchTerm ?? '', facts.servers)
   return makeAlert('gone', { facts, name })
 }
 
@@ -141,15 +141,15 @@ function notFoundMessage(
     ...(balancer?.titles().values() ?? []),
   ]
   const hint = hintFor(searchTerm, names) || '; muster status and muster members show all names'
-  return `nobody knows ${JSON.stringify(searchTerm)}: there is no member, server, pool, service, container, site or address with this name, and none in the journal${hint}`
+  return `nobody knows ${JSON.stringify(searchTerm)}: there is no member, server, pool, service, container, site or address with this name, and none in the event log${hint}`
 }
 
-/** Shortens a receipt, the journal's record of a change in HAProxy. */
+/** Shortens a receipt, the event log's record of a change in HAProxy. */
 function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): HistoryRecord {
   if (record.kind !== 'receipt') return record
   const { commands: _, ...rest } = record // `muster history` shows the commands
   const changes = changesIn(record)
-  const name = searchTerm === undefined ? undefined : nameInJournal(searchTerm, servers)
+  const name = searchTerm === undefined ? undefined : nameInEventLog(searchTerm, servers)
   const matching = changes.filter(
     change =>
       name === undefined || [change['server'], change['address'], change['pool']].includes(name),

@@ -13,7 +13,7 @@ import {
 import { balancerViewIn, callersOf, callerTags, namedServers } from '../../../cluster/tags/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { BalancerStatus, ServerStatus } from '../../../balancer/haproxy/index.ts'
-import type { Journal } from '../../../base/journal/index.ts'
+import type { EventLog } from '../../../base/event-log/index.ts'
 import type { PoolScale } from '../../../balancer/pool/schema.ts'
 import type { Workload } from '../../../balancer/providers/index.ts'
 import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
@@ -33,7 +33,7 @@ interface OrchestrationDeps {
   readonly log: Log
   readonly serf: Pick<Engine, 'members' | 'local'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
-  readonly journal: Pick<Journal, 'append'>
+  readonly eventLog: Pick<EventLog, 'append'>
   readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
   readonly overrides: Pick<Overrides, 'get' | 'onChange'>
   /** Returns the settings of the balancer's pools in force. */
@@ -219,7 +219,7 @@ export class Orchestration {
   }
 
   async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
-    const { clock, log, journal, orchestratorOf } = this.#deps
+    const { clock, log, eventLog, orchestratorOf } = this.#deps
     const { name, scale, calls, engine } = pool
     const orchestrator = engine ?? orchestratorOf(name, scale.command ?? '')
     const actor = engine === undefined ? 'scale.command' : 'scale'
@@ -231,7 +231,7 @@ export class Orchestration {
     limit.cancel()
     calls.ended(replicas, problem, clock.nowMs())
     if (problem === undefined && engine?.isHeld === true && engine.state?.replicas !== replicas) return // nothing was set
-    journal.append({
+    eventLog.append({
       kind: 'command',
       actor,
       command: `scale ${name} ${replicas}`,

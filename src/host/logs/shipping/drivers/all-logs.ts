@@ -18,7 +18,7 @@ import type { LogFiles } from './log-files.ts'
 
 const PAGE_BYTES = 256 * 1024
 const PART_BYTES_MIN = 8 * 1024
-/** The pause before the journal is searched again for records that were not there. One read takes a whole segment. */
+/** The pause before the event log is searched again for records that were not there. One read takes a whole segment. */
 const HISTORY_RETRY_MS = 5_000
 const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
 
@@ -119,14 +119,14 @@ export class AllLogs implements LogSource<LogRecord> {
     return this.#files.names().filter(log => takesLog(this.#filter, log))
   }
 
-  /** Measures the backlog of the history. The bytes are an estimate, because the journal knows only the sizes of whole segments. */
+  /** Measures the backlog of the history. The bytes are an estimate, because the event log knows only the sizes of whole segments. */
   #historyBacklog(confirmed: Position | undefined, wallMs: number) {
     if (this.#history === undefined) return { bytes: 0, ms: 0 }
     const { records, next, bytes, more } = this.#history
     const isConfirmed = offsetIn(next.generation, confirmed) >= next.offset
     if (isConfirmed && !more) return { bytes: 0, ms: 0 }
     const { atMs = wallMs } = records.at(isConfirmed ? -1 : 0) ?? {}
-    return { bytes: bytes + this.#host.journal.bytesAfter(next.offset), ms: wallMs - atMs }
+    return { bytes: bytes + this.#host.eventLog.bytesAfter(next.offset), ms: wallMs - atMs }
   }
 
   #use<T>(log: string, use: (reader: LogReader) => T): T | undefined {
@@ -143,17 +143,17 @@ export class AllLogs implements LogSource<LogRecord> {
   }
 
   async #readHistory(after: Position | undefined): Promise<PagePart | undefined> {
-    const { journal } = this.#host
-    const { lastIndex } = journal
+    const { eventLog } = this.#host
+    const { lastIndex } = eventLog
     const nowMs = this.#deps.clock.nowMs()
     const tried = this.#historyTried
     const isTried = tried.lastIndex === lastIndex
     if (isTried && (after?.offset === lastIndex || nowMs - tried.atMs < HISTORY_RETRY_MS))
       return undefined
-    const generation = this.#files.journalGeneration(this.#deps.random)
+    const generation = this.#files.eventLogGeneration(this.#deps.random)
     if (generation === undefined) return undefined
     const index = offsetIn(generation, after)
-    const page = await journal.read({ after: index, limit: 1_000 })
+    const page = await eventLog.read({ after: index, limit: 1_000 })
     const make = new Records(this.#host, HISTORY, generation)
     const records: LogRecord[] = []
     let bytes = 0
@@ -167,7 +167,7 @@ export class AllLogs implements LogSource<LogRecord> {
     if (!more) this.#historyTried = { lastIndex, atMs: nowMs }
     const [first, last] = [records[0], records.at(-1)]
     if (first === undefined || last === undefined) return undefined
-    if (after !== undefined && (after.generation !== generation || index + 1 < journal.firstIndex))
+    if (after !== undefined && (after.generation !== generation || index + 1 < eventLog.firstIndex))
       records.unshift(make.ofUnknownGap(first.offset, first.atMs))
     return { records, next: { generation, offset: last.offset }, bytes, more }
   }

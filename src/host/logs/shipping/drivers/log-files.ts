@@ -50,11 +50,11 @@ export class LogFiles {
   }
 
   /**
-   * Returns the generation of the journal. Its file is in the journal's directory, so that both are deleted together.
+   * Returns the generation of the event log. Its file is in the event log's directory, so that both are deleted together.
    * @returns undefined if it cannot be saved now
    */
-  journalGeneration(random: Random): string | undefined {
-    const path = join(this.#stateDir, 'journal', 'generation')
+  eventLogGeneration(random: Random): string | undefined {
+    const path = join(this.#stateDir, 'event-log', 'generation')
     try {
       const saved = readFileSync(path, { encoding: 'latin1', flag: 'a+' })
       if (/^\w{14}$/.test(saved)) return saved

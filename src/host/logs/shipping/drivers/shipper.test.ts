@@ -16,7 +16,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { until } from '../../../../../lab/harness/wait.ts'
 import { silentLog, systemClock, systemRandom } from '../../../../base/tools/index.ts'
-import { openJournal } from '../../../../base/journal/index.ts'
+import { openEventLog } from '../../../../base/event-log/index.ts'
 import { LogReader } from '../../drivers/log-reader.ts'
 import { LogTail } from '../../drivers/log-tail.ts'
 import { deleteOldLogs, readLogs } from '../../drivers/logs.ts'
@@ -38,15 +38,18 @@ interface Shipped {
   readonly muster?: { readonly lost_bytes: number }
 }
 
-/** A state directory with real logs and a real journal. Its sink is a file. */
+/** A state directory with real logs and a real event log. Its sink is a file. */
 async function openHost() {
   const directory = mkdtempSync(join(tmpdir(), 'muster-shipping-'))
   const [services, sinkPath] = [join(directory, 'services'), join(directory, 'all.json')]
   mkdirSync(services)
-  const journal = await openJournal({ directory: join(directory, 'journal'), maxBytes: 2 ** 20 }, deps)
+  const eventLog = await openEventLog(
+    { directory: join(directory, 'event-log'), maxBytes: 2 ** 20 },
+    deps,
+  )
   const logs: HostLogs = {
     node: 'n1',
-    journal,
+    eventLog,
     contentOf: (_log, text) => ({ text }),
     sentenceOf: ({ kind }) => kind,
   }
@@ -59,7 +62,7 @@ async function openHost() {
   onTestFinished(async () => {
     closeTails()
     await shipper?.stop()
-    await journal.close()
+    await eventLog.close()
     rmSync(directory, { recursive: true, force: true })
   })
   const pathOf = (log: string) => join(services, `${log}.log`)
@@ -73,7 +76,7 @@ async function openHost() {
   return {
     directory,
     services,
-    journal,
+    eventLog,
     pathOf,
     shipped,
     texts: () => shipped().map(({ message }) => message),
@@ -241,12 +244,12 @@ test('a log with a large backlog delays no other log, and no page ends inside a 
 
 test('the history is shipped once, and gets other ids when its directory was deleted', async () => {
   const host = await openHost()
-  host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
-  await host.journal.flush()
+  host.eventLog.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.eventLog.flush()
   const page = await host.source().read('')
   expect(page.lines).toMatchObject([{ dataset: 'history', text: 'command', offset: 1 }])
   expect((await host.source().read(page.next)).lines).toEqual([])
-  rmSync(join(host.directory, 'journal/generation'))
+  rmSync(join(host.directory, 'event-log/generation'))
   const { lines } = await host.source().read(page.next)
   expect(lines.map(({ dataset }) => dataset)).toEqual(['gap', 'history'])
   expect(lines[1]?.id).not.toBe(page.lines[0]?.id)
@@ -273,8 +276,8 @@ test('lines that a full disk has turned into a hole are a gap, although their ti
 test('a sink that lacks only the history is behind, until it has confirmed the last page', async () => {
   const host = await openHost()
   for (let count = 0; count < 1_500; count++)
-    host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
-  await host.journal.flush()
+    host.eventLog.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.eventLog.flush()
   const source = host.source(() => Date.now() + 120_000)
   let page = { next: '', more: true }
   while (page.more) {
@@ -294,8 +297,8 @@ test('the copy of the access log has each new request once, although logrotate m
   const { keptLines } = await host.startAgent(undefined, sinks)
   host.write('access', 'request 1\n')
   host.write('web', 'no request\n')
-  host.journal.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
-  await host.journal.flush()
+  host.eventLog.append({ kind: 'command', actor: 'ann', command: 'apply', outcome: 'applied' })
+  await host.eventLog.flush()
   await host.shipAll()
   expect(keptLines(host.pathOf('web'), '')).toBeUndefined()
   expect(existsSync(join(host.directory, 'shipping/muster.agent.log'))).toBe(false)

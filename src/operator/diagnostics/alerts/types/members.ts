@@ -81,7 +81,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
 
   // tags and labels
   withdrawn: {
-    // The journal only tells of the past, and an alert ends with its cause.
+    // The event log only tells of the past, and an alert ends with its cause.
     level: about => (unreadyPool(about) === undefined ? 'info' : 'error'),
     isSymptom: true,
     sentence: about => {

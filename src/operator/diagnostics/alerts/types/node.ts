@@ -127,10 +127,10 @@ export const NODE_ALERTS = {
     },
   }),
   ...typesOf<Named & { readonly problem: string }>('host')({
-    journal: {
+    'event-log': {
       ...UNWRITABLE_DISK,
-      sentence: ({ name, problem }) => say`the journal of ${name} cannot be written: ${problem}`,
-      cause: ({ name, problem }) => say`${name} cannot write its journal: ${problem}`,
+      sentence: ({ name, problem }) => say`the event log of ${name} cannot be written: ${problem}`,
+      cause: ({ name, problem }) => say`${name} cannot write its event log: ${problem}`,
       advice: ({ name }) => [say`Free some space on the disk of ${name}.`],
     },
   }),

@@ -1,11 +1,11 @@
 import { hasCode } from '../../tools/index.ts'
 import { decodeLine, readHead } from '../line.ts'
 import { Pools } from '../pools.ts'
-import { type JournalPage, type JournalQuery, PageBuilder } from '../query.ts'
+import { type EventLogPage, type EventLogQuery, PageBuilder } from '../query.ts'
 import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
 import { linesIn, type Segment } from './segments.ts'
 
-/** The servers of all pools at an earlier time, as the journal tells them. */
+/** The servers of all pools at an earlier time, as the event log tells them. */
 export interface PastPools {
   readonly servers: readonly PoolServer[]
   readonly agent: LastAgentEvent | undefined
@@ -16,9 +16,9 @@ export interface PastPools {
 /** Reads one page from as few segments as possible. Skips segments that cause an error. */
 export async function readPage(
   segments: readonly Segment[],
-  query: JournalQuery,
+  query: EventLogQuery,
   onError: (path: string, failure: unknown) => void,
-): Promise<JournalPage> {
+): Promise<EventLogPage> {
   const builder = new PageBuilder(query)
   const candidates = segments.filter((segment, i) =>
     mayContain(segment, query, segments[i + 1]?.firstIndex),
@@ -48,7 +48,7 @@ async function readInto(builder: PageBuilder, path: string): Promise<void> {
 /** @param nextFirstIndex where the next segment starts. Default: there is none */
 function mayContain(
   segment: Segment,
-  query: JournalQuery,
+  query: EventLogQuery,
   nextFirstIndex = Number.POSITIVE_INFINITY,
 ): boolean {
   const { after = -1, before = Number.POSITIVE_INFINITY } = query
@@ -60,13 +60,13 @@ function mayContain(
 /**
  * Rebuilds the pools of the time `ms`. If the clock was set back and showed `ms` twice, the
  * second time counts.
- * @returns undefined if the journal has no records of that time
+ * @returns undefined if the event log has no records of that time
  */
 export async function readPools(
   currentSegments: readonly Segment[],
   ms: number,
 ): Promise<PastPools | undefined> {
-  const segments = [...currentSegments] // a copy: the journal can remove segments meanwhile
+  const segments = [...currentSegments] // a copy: the event log can remove segments meanwhile
   const last = segments.findLastIndex(({ minAt }) => minAt <= ms)
   // If the snapshot of a segment is damaged, the pools are rebuilt from one segment earlier.
   for (let first = last; first >= 0; first--) {

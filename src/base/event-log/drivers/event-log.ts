@@ -12,13 +12,19 @@ import {
 import { fitEntry } from '../fit-entry.ts'
 import { encodeLine } from '../line.ts'
 import { Pools } from '../pools.ts'
-import type { JournalPage, JournalQuery } from '../query.ts'
-import type { LastAgentEvent, AnyRecord, JournalEntry, JournalRecord, PoolServer } from '../records.ts'
-import { loadJournal } from './loading.ts'
+import type { EventLogPage, EventLogQuery } from '../query.ts'
+import type {
+  LastAgentEvent,
+  AnyRecord,
+  EventLogEntry,
+  EventLogRecord,
+  PoolServer,
+} from '../records.ts'
+import { loadEventLog } from './loading.ts'
 import { type PastPools, readPage, readPools } from './reading.ts'
-import { type JournalConfig, type OpenFile, openFile, SegmentWriter } from './segment-writer.ts'
+import { type EventLogConfig, type OpenFile, openFile, SegmentWriter } from './segment-writer.ts'
 
-export interface JournalDeps {
+export interface EventLogDeps {
   readonly clock: Clock
   readonly log: Log
   readonly open?: OpenFile
@@ -42,7 +48,7 @@ const WAIT_MS_MAX = 1_000
  */
 const RESTART_SKIP = 10_000
 
-/** A time during which the journal cannot be written. The records of this time are lost. */
+/** A time during which the event log cannot be written. The records of this time are lost. */
 interface Gap {
   lostCount: number
   readonly reason: string
@@ -54,19 +60,19 @@ interface QueuedRecord {
 }
 
 /**
- * Opens the journal. Never throws: if the directory cannot be used, logs this and retries
+ * Opens the event log. Never throws: if the directory cannot be used, logs this and retries
  * later.
  */
-export async function openJournal(config: JournalConfig, deps: JournalDeps): Promise<Journal> {
-  const journal = new Journal(config, deps)
-  await journal.start()
-  return journal
+export async function openEventLog(config: EventLogConfig, deps: EventLogDeps): Promise<EventLog> {
+  const eventLog = new EventLog(config, deps)
+  await eventLog.start()
+  return eventLog
 }
 
 /** Appends records to files and reads them. `append` never waits for the disk. */
-export class Journal implements AsyncDisposable {
+export class EventLog implements AsyncDisposable {
   readonly #directory: string
-  readonly #deps: JournalDeps
+  readonly #deps: EventLogDeps
   readonly #writer: SegmentWriter
   /** The servers of all pools. Each record is applied when it leaves the queue. */
   #pools = new Pools()
@@ -80,24 +86,24 @@ export class Journal implements AsyncDisposable {
   #writing: Promise<void> | undefined
   readonly #reads = new JobQueue()
   /** Gets each new record, even if the disk is full. */
-  readonly listeners: Listeners<JournalRecord>
+  readonly listeners: Listeners<EventLogRecord>
   #syncing: Promise<void> = Promise.resolve()
   #syncTimer: Timer | undefined
   #retryPause: Timer | undefined
   #isClosed = false
 
-  constructor(config: JournalConfig, deps: JournalDeps) {
+  constructor(config: EventLogConfig, deps: EventLogDeps) {
     this.#directory = config.directory
     this.#deps = deps
-    this.listeners = new Listeners('journal', deps.log)
+    this.listeners = new Listeners('event-log', deps.log)
     this.#writer = new SegmentWriter(config, deps.open ?? openFile)
   }
 
-  /** Undefined if the journal can be written. */
+  /** Undefined if the event log can be written. */
   get problem(): string | undefined {
     if (this.#gap === undefined) return undefined
     const { reason, lostCount } = this.#gap
-    const problem = `the journal in ${this.#directory} cannot be written: ${reason}`
+    const problem = `the event log in ${this.#directory} cannot be written: ${reason}`
     return `${problem}; ${lostCount} records are missing so far; everything else works`
   }
 
@@ -142,33 +148,36 @@ export class Journal implements AsyncDisposable {
   }
 
   /** @returns the index of the entry's last record */
-  append(entry: JournalEntry): number {
+  append(entry: EventLogEntry): number {
     const at = this.#wallMs()
     try {
       for (const body of fitEntry(withoutSecrets(entry))) {
-        const record = { index: this.#nextIndex++, at, kind: entry.kind, ...body } as JournalRecord
+        const record = { index: this.#nextIndex++, at, kind: entry.kind, ...body } as EventLogRecord
         this.#enqueue(record)
         this.listeners.notify(record)
       }
     } catch (failure) {
       const fields = { kind: entry.kind, reason: messageOf(failure) }
-      this.#deps.log.error(fields, 'an entry cannot be written as JSON and is missing in the journal')
+      this.#deps.log.error(fields, 'an entry cannot be written as JSON and is missing in the event log')
     }
     return this.#nextIndex - 1
   }
 
   /** Reads records. Never throws: logs and skips segments that cannot be read. */
-  read(query: JournalQuery): Promise<JournalPage> {
+  read(query: EventLogQuery): Promise<EventLogPage> {
     const onError = (path: string, failure: unknown) =>
-      this.#deps.log.warn({ path, reason: messageOf(failure) }, 'a part of the journal cannot be read')
+      this.#deps.log.warn(
+        { path, reason: messageOf(failure) },
+        'a part of the event log cannot be read',
+      )
     return this.#readWhenWritten(() => readPage(this.#writer.segments, query, onError))
   }
 
   /**
    * Rebuilds the pools of a past time.
    * @param ms wall clock time in milliseconds since 1970
-   * @returns undefined if the journal has no records of that time
-   * @throws the system's error if the journal cannot be read
+   * @returns undefined if the event log has no records of that time
+   * @throws the system's error if the event log cannot be read
    */
   poolsAt(ms: number): Promise<PastPools | undefined> {
     return this.#readWhenWritten(() => readPools(this.#writer.segments, ms))
@@ -194,7 +203,7 @@ export class Journal implements AsyncDisposable {
       await this.#writer.close()
     } catch (failure) {
       const reason = messageOf(failure)
-      this.#deps.log.warn({ reason }, 'the last records of the journal may not be on the disk')
+      this.#deps.log.warn({ reason }, 'the last records of the event log may not be on the disk')
     }
   }
 
@@ -253,7 +262,7 @@ export class Journal implements AsyncDisposable {
   }
 
   /**
-   * Takes the records for one write from the queue, and updates the journal's copy of the
+   * Takes the records for one write from the queue, and updates the event log's copy of the
    * pools.
    */
   #takeBatch(): QueuedRecord[] {
@@ -286,19 +295,22 @@ export class Journal implements AsyncDisposable {
   async #load(): Promise<void> {
     const { log } = this.#deps
     const directory = this.#directory
-    const loaded = await loadJournal(directory)
+    const loaded = await loadEventLog(directory)
     const { incompleteBytes, damagedLines, readError } = loaded
     if (incompleteBytes > 0)
       log.warn(
         { directory, bytes: incompleteBytes },
-        'removed an incomplete last record of the journal',
+        'removed an incomplete last record of the event log',
       )
     if (damagedLines > 0)
-      log.warn({ directory, lines: damagedLines }, 'the journal has damaged records, which are skipped')
+      log.warn(
+        { directory, lines: damagedLines },
+        'the event log has damaged records, which are skipped',
+      )
     if (readError !== undefined)
       log.warn(
         { directory, reason: readError },
-        'the newest file of the journal cannot be read; starting a new file',
+        'the newest file of the event log cannot be read; starting a new file',
       )
     this.#isLoaded = true
     this.#pools = this.#pools.appliedTo(loaded.pools) // adds the changes that are only in memory
@@ -321,7 +333,7 @@ export class Journal implements AsyncDisposable {
     }
     const { lostCount: missing, reason } = gap
     this.#gap = undefined
-    this.#deps.log.info({ directory: this.#directory, missing }, 'the journal can be written again')
+    this.#deps.log.info({ directory: this.#directory, missing }, 'the event log can be written again')
     if (missing > 0) this.append({ kind: 'agent', event: 'gap', missing, reason })
   }
 
@@ -342,7 +354,7 @@ export class Journal implements AsyncDisposable {
     if (this.#gap !== undefined) return this.#gap
     this.#deps.log.warn(
       { directory: this.#directory, reason },
-      'the journal cannot be written; new records are lost until it can be, and everything else works',
+      'the event log cannot be written; new records are lost until it can be, and everything else works',
     )
     this.#gap = { lostCount: 0, reason }
     return this.#gap

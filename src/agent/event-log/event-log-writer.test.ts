@@ -7,8 +7,8 @@ import { Scope, silentLog } from '../../base/tools/index.ts'
 import type { Engine, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
-import { historyOf } from './journal-api.ts'
-import { type JournalWriter, startJournalWriter } from './journal-writer.ts'
+import { historyOf } from './event-log-api.ts'
+import { type EventLogWriter, startEventLogWriter } from './event-log-writer.ts'
 
 let stateDir: string
 let scope: Scope
@@ -24,12 +24,12 @@ afterEach(async () => {
 })
 
 const started = (owner = scope) =>
-  startJournalWriter(
-    { state_dir: stateDir, journal: { max_bytes: 1 << 26 } },
+  startEventLogWriter(
+    { state_dir: stateDir, event_log: { max_bytes: 1 << 26 } },
     { clock, log: silentLog, pid: 7 },
     owner,
   )
-const recordsOf = async ({ journal }: JournalWriter) => (await journal.read({ limit: 1000 })).records
+const recordsOf = async ({ eventLog }: EventLogWriter) => (await eventLog.read({ limit: 1000 })).records
 
 function memberOf(
   name: string,
@@ -71,7 +71,7 @@ function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatu
   }
 }
 
-test('the journal has every change of a member, with its previous state and the node that saw it', async () => {
+test('the event log has every change of a member, with its previous state and the node that saw it', async () => {
   const writer = await started()
   const { serf, tell } = clusterOf(memberOf('lb', 'alive'))
   writer.followMembers(serf, true, scope)
@@ -96,9 +96,9 @@ test('the journal has every change of a member, with its previous state and the 
   ])
 })
 
-test('the journal shows whether an agent was stopped, handed over, was killed or failed to start', async () => {
+test('the event log shows whether an agent was stopped, handed over, was killed or failed to start', async () => {
   const { serf } = clusterOf(memberOf('a', 'alive'))
-  const run = async (how: (writer: JournalWriter, own: Scope) => Promise<void> | void) => {
+  const run = async (how: (writer: EventLogWriter, own: Scope) => Promise<void> | void) => {
     const own = new Scope()
     const writer = await started(own)
     writer.followMembers(serf, true, own)
@@ -114,10 +114,10 @@ test('the journal shows whether an agent was stopped, handed over, was killed or
     await own[Symbol.asyncDispose]()
   })
   await run((_, own) => own[Symbol.asyncDispose]())
-  await run(({ journal }) => journal.close()) // killed: no last word
+  await run(({ eventLog }) => eventLog.close()) // killed: no last word
   const last = await started()
   last.followMembers(serf, true, scope)
-  const agents = (await last.journal.read({ kinds: ['agent'] })).records as readonly {
+  const agents = (await last.eventLog.read({ kinds: ['agent'] })).records as readonly {
     event?: string
     reason?: string
   }[]
@@ -133,7 +133,7 @@ test('the journal shows whether an agent was stopped, handed over, was killed or
   ])
 })
 
-test('the journal has each new state of an instance, and one record for an adopted service', async () => {
+test('the event log has each new state of an instance, and one record for an adopted service', async () => {
   const writer = await started()
   let tell: (status: ServiceStatus) => void = () => undefined
   const web = { key: 'web', name: 'web', state: 'ready', pid: 12, adopted: true } as ServiceStatus
@@ -160,7 +160,7 @@ test('the journal has each new state of an instance, and one record for an adopt
   ])
 })
 
-test('the journal knows the pools at any time, and a new agent records changes that it has missed', async () => {
+test('the event log knows the pools at any time, and a new agent records changes that it has missed', async () => {
   const first = new Scope()
   const before = await started(first)
   before.recordMissedChanges(foundWith('ready'))
@@ -190,7 +190,7 @@ test('the journal knows the pools at any time, and a new agent records changes t
   const after = await started()
   after.recordMissedChanges(foundWith('down'))
   const serversAt = async (at: number) => {
-    const answer = await historyOf(after.journal, { at })
+    const answer = await historyOf(after.eventLog, { at })
     return 'servers' in answer
       ? answer.servers.map(({ server, state }) => `${server} ${state}`)
       : undefined
@@ -220,17 +220,17 @@ test('a server that is still drained after a restart of the agent causes no new 
   expect(await recordsOf(writer)).toHaveLength(2)
 })
 
-test('the API returns records of the journal with times in ISO 8601', async () => {
-  const { journal } = await started()
-  journal.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
+test('the API returns records of the event log with times in ISO 8601', async () => {
+  const { eventLog } = await started()
+  eventLog.append({ kind: 'guard', guard: 'minimum', what: 'refused', pool: 'web' })
   const at = new Date(clock.wallMs()).toISOString()
-  expect(await historyOf(journal, { what: 'web' })).toMatchObject({
+  expect(await historyOf(eventLog, { what: 'web' })).toMatchObject({
     more: false,
     damaged: 0,
     begins: at,
     records: [{ at, kind: 'guard', guard: 'minimum' }],
   })
-  expect(await historyOf(journal, { at: 0 })).toMatchObject({
+  expect(await historyOf(eventLog, { at: 0 })).toMatchObject({
     at: '1970-01-01T00:00:00.000Z',
     known: false,
     begins: at,
@@ -242,7 +242,7 @@ test('`muster history` finds a server by all of its names', async () => {
   writer.recordMissedChanges(foundWith('ready', 1))
   expect(await recordsOf(writer)).toHaveLength(1)
   for (const subject of ['web-2', 'web/web-2', 'web-2:80', '10.0.0.2:80', '10.0.0.2'])
-    expect((await historyOf(writer.journal, { what: subject })) as object, subject).toMatchObject({
+    expect((await historyOf(writer.eventLog, { what: subject })) as object, subject).toMatchObject({
       records: [{ kind: 'receipt' }],
     })
 })

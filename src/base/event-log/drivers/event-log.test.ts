@@ -13,37 +13,37 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { type Clock, type Log, seededRandom, silentLog } from '../../tools/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
-import type { AgentEntry, JournalEntry, RecordedReceipt, ReceiptChange } from '../records.ts'
-import { type Journal, type JournalDeps, openJournal } from './journal.ts'
-import { type JournalConfig, openFile } from './segment-writer.ts'
+import type { AgentEntry, EventLogEntry, RecordedReceipt, ReceiptChange } from '../records.ts'
+import { type EventLog, type EventLogDeps, openEventLog } from './event-log.ts'
+import { type EventLogConfig, openFile } from './segment-writer.ts'
 
 const maxBytes = 64 * 1024 * 1024
 let directory: string
 let clock: VirtualClock
-const opened: Journal[] = []
+const opened: EventLog[] = []
 
 beforeEach(() => {
-  directory = mkdtempSync(join(tmpdir(), 'journal-'))
+  directory = mkdtempSync(join(tmpdir(), 'event-log-'))
   clock = new VirtualClock()
 })
 afterEach(async () => {
-  for (const journal of opened.splice(0)) await journal.close()
+  for (const eventLog of opened.splice(0)) await eventLog.close()
   rmSync(directory, { recursive: true, force: true })
 })
 
-async function journalIn(
-  deps: Partial<JournalDeps> = {},
-  config: Partial<JournalConfig> = {},
-): Promise<Journal> {
-  const journal = await openJournal(
+async function eventLogIn(
+  deps: Partial<EventLogDeps> = {},
+  config: Partial<EventLogConfig> = {},
+): Promise<EventLog> {
+  const eventLog = await openEventLog(
     { directory, maxBytes, ...config },
     { clock, log: silentLog, ...deps },
   )
-  opened.push(journal)
-  return journal
+  opened.push(eventLog)
+  return eventLog
 }
 
-const guard = (what: string): JournalEntry => ({ kind: 'guard', guard: 'minimum', what })
+const guard = (what: string): EventLogEntry => ({ kind: 'guard', guard: 'minimum', what })
 const change = (
   server: string,
   state: string | null,
@@ -56,7 +56,7 @@ const change = (
   after: state === null ? null : { state, weight: 1 },
   reason: `now ${state}`,
 })
-const receipt = (...changes: ReceiptChange[]): JournalEntry => ({ kind: 'receipt', ...bare, changes })
+const receipt = (...changes: ReceiptChange[]): EventLogEntry => ({ kind: 'receipt', ...bare, changes })
 const bare: Omit<RecordedReceipt, 'changes'> = {
   id: 'r1',
   actor: 'muster',
@@ -68,8 +68,8 @@ const bare: Omit<RecordedReceipt, 'changes'> = {
 }
 const whats = (page: { records: readonly object[] }) =>
   page.records.map(record => (record as { what?: string }).what)
-const statesAt = async (journal: Journal, ms: number) =>
-  (await journal.poolsAt(ms))?.servers.map(({ server, state }) => `${server} ${state}`)
+const statesAt = async (eventLog: EventLog, ms: number) =>
+  (await eventLog.poolsAt(ms))?.servers.map(({ server, state }) => `${server} ${state}`)
 
 /** A log that collects its messages. */
 function recordingLog(): { log: Log; sentences: string[] } {
@@ -80,11 +80,11 @@ function recordingLog(): { log: Log; sentences: string[] } {
 }
 
 test('records are still there after a restart, and the index always grows', async () => {
-  const before = await journalIn()
+  const before = await eventLogIn()
   const first = before.append(guard('one'))
   before.append(guard('two'))
   await before.close()
-  const after = await journalIn()
+  const after = await eventLogIn()
   const third = after.append(guard('three'))
   const { records } = await after.read({})
   expect(whats({ records })).toEqual(['one', 'two', 'three'])
@@ -94,26 +94,26 @@ test('records are still there after a restart, and the index always grows', asyn
 })
 
 test('a killed agent loses no record', async () => {
-  const killed = await journalIn()
+  const killed = await eventLogIn()
   killed.append(guard('one'))
   await killed.flush() // without close and sync
-  expect(whats(await (await journalIn()).read({}))).toEqual(['one'])
+  expect(whats(await (await eventLogIn()).read({}))).toEqual(['one'])
 })
 
-test('a journal that was cut anywhere still has all complete records, and can be continued', async () => {
-  const whole = await journalIn()
+test('an event log that was cut anywhere still has all complete records, and can be continued', async () => {
+  const whole = await eventLogIn()
   for (let i = 0; i < 4; i++)
     whole.append(i % 2 === 0 ? guard(`event ${i}`) : receipt(change(String(i), 'ready')))
   await whole.close()
   const [name] = readdirSync(directory) as [string]
   const bytes = readFileSync(join(directory, name))
-  const records = (await (await journalIn()).read({})).records
+  const records = (await (await eventLogIn()).read({})).records
   const isNearLineEnd = (at: number) => bytes.subarray(Math.max(0, at - 2), at + 2).includes(10)
   for (let at = 0; at <= bytes.length; at++) {
     if (at % 20 !== 0 && !isNearLineEnd(at)) continue // each place within a line is like the others
     writeFileSync(join(directory, name), bytes.subarray(0, at))
     const { log, sentences } = recordingLog()
-    const cut = await openJournal({ directory, maxBytes }, { clock, log })
+    const cut = await openEventLog({ directory, maxBytes }, { clock, log })
     const isComplete = at === 0 || bytes[at - 1] === 10
     expect([at, sentences.some(sentence => sentence.includes('incomplete'))]).toEqual([at, !isComplete])
     cut.append(guard('next'))
@@ -128,54 +128,54 @@ test('a journal that was cut anywhere still has all complete records, and can be
   }
 })
 
-test('a journal with damaged bytes loses only the records that contain them', async () => {
-  const whole = await journalIn()
+test('an event log with damaged bytes loses only the records that contain them', async () => {
+  const whole = await eventLogIn()
   for (let i = 0; i < 40; i++)
     whole.append(i % 3 === 0 ? receipt(change(String(i), 'ready')) : guard(`event ${i}`))
   await whole.close()
   const path = join(directory, readdirSync(directory)[0] as string)
   const bytes = readFileSync(path)
-  const { records } = await (await journalIn()).read({})
+  const { records } = await (await eventLogIn()).read({})
   const random = seededRandom(7)
   for (let round = 0; round < 100; round++) {
     const damaged = Buffer.from(bytes)
     const at = random.below(damaged.length)
     damaged[at] = (damaged[at] as number) ^ (1 << random.below(8))
     writeFileSync(path, damaged)
-    const journal = await openJournal({ directory, maxBytes }, { clock, log: silentLog })
-    const last = journal.append(guard('next'))
-    const page = await journal.read({ limit: 1000 })
+    const eventLog = await openEventLog({ directory, maxBytes }, { clock, log: silentLog })
+    const last = eventLog.append(guard('next'))
+    const page = await eventLog.read({ limit: 1000 })
     const line = bytes.subarray(0, at).toString('latin1').split('\n').length - 1 // 0 is the snapshot
     const undamaged = records.filter((_, i) => i + 1 !== line && i !== line) // a damaged newline also damages the next line
     expect(page.records).toEqual(expect.arrayContaining(undamaged))
     expect(page.records.at(-1)?.index).toBe(last)
-    await journal.poolsAt(clock.wallMs())
-    await journal.close()
+    await eventLog.poolsAt(clock.wallMs())
+    await eventLog.close()
   }
 })
 
-test('a directory with any content can be opened as a journal', async () => {
+test('a directory with any content can be opened as an event log', async () => {
   const random = seededRandom(11)
   for (let round = 0; round < 60; round++) {
     const names = [
-      '0000000000000001.journal',
-      '0000000000000900.journal',
-      '9999999999999999.journal',
+      '0000000000000001.events',
+      '0000000000000900.events',
+      '9999999999999999.events',
       'notes.txt',
     ]
     for (const name of names) writeFileSync(join(directory, name), random.bytes(random.below(3000)))
-    const journal = await openJournal({ directory, maxBytes }, { clock, log: silentLog })
-    journal.append(receipt(change('1', 'ready')))
-    expect((await journal.read({})).records).toHaveLength(1)
-    expect(journal.problem).toBeUndefined()
-    expect(await statesAt(journal, clock.wallMs())).toEqual(['web-1 ready'])
-    await journal.close()
+    const eventLog = await openEventLog({ directory, maxBytes }, { clock, log: silentLog })
+    eventLog.append(receipt(change('1', 'ready')))
+    expect((await eventLog.read({})).records).toHaveLength(1)
+    expect(eventLog.problem).toBeUndefined()
+    expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
+    await eventLog.close()
     for (const name of readdirSync(directory)) rmSync(join(directory, name))
   }
 })
 
 test('a line that is longer than any record is skipped without loading it into memory', async () => {
-  const first = await journalIn()
+  const first = await eventLogIn()
   first.append(guard('one'))
   await first.close()
   const path = join(directory, readdirSync(directory)[0] as string)
@@ -183,26 +183,26 @@ test('a line that is longer than any record is skipped without loading it into m
     path,
     Buffer.concat([readFileSync(path), Buffer.alloc(3 << 20, 'x'), Buffer.from('\n')]),
   )
-  const journal = await journalIn()
-  journal.append(guard('two'))
-  const page = await journal.read({})
+  const eventLog = await eventLogIn()
+  eventLog.append(guard('two'))
+  const page = await eventLog.read({})
   expect([whats(page), page.damaged]).toEqual([['one', 'two'], 1])
 })
 
 test('the pools of a past time are rebuilt from the snapshot and the receipts after it', async () => {
-  const journal = await journalIn()
+  const eventLog = await eventLogIn()
   const start = clock.wallMs()
   clock.advance(1000)
-  journal.append(receipt(change('1', 'ready'), change('2', 'ready')))
+  eventLog.append(receipt(change('1', 'ready'), change('2', 'ready')))
   clock.advance(1000)
-  journal.append(receipt(change('2', 'drain')))
+  eventLog.append(receipt(change('2', 'drain')))
   clock.advance(1000)
-  journal.append(receipt(change('2', null)))
-  expect(await statesAt(journal, start)).toBeUndefined()
-  expect(await statesAt(journal, start + 1000)).toEqual(['web-1 ready', 'web-2 ready'])
-  expect(await statesAt(journal, start + 2999)).toEqual(['web-1 ready', 'web-2 drain'])
-  expect(await statesAt(journal, start + 9999)).toEqual(['web-1 ready'])
-  expect((await journal.poolsAt(start + 2500))?.servers[1]).toEqual({
+  eventLog.append(receipt(change('2', null)))
+  expect(await statesAt(eventLog, start)).toBeUndefined()
+  expect(await statesAt(eventLog, start + 1000)).toEqual(['web-1 ready', 'web-2 ready'])
+  expect(await statesAt(eventLog, start + 2999)).toEqual(['web-1 ready', 'web-2 drain'])
+  expect(await statesAt(eventLog, start + 9999)).toEqual(['web-1 ready'])
+  expect((await eventLog.poolsAt(start + 2500))?.servers[1]).toEqual({
     pool: 'web',
     server: 'web-2',
     address: '10.0.0.2:80',
@@ -214,62 +214,62 @@ test('the pools of a past time are rebuilt from the snapshot and the receipts af
 })
 
 test('the pools of a past time include the results of HAProxy checks', async () => {
-  const journal = await journalIn()
-  journal.append(receipt(change('1', 'ready')))
+  const eventLog = await eventLogIn()
+  eventLog.append(receipt(change('1', 'ready')))
   clock.advance(1000)
   const server = { pool: 'web', server: 'web-1', address: '10.0.0.1:80' }
-  journal.append({ kind: 'check', ...server, before: 'ready', after: 'down', reason: 'refused' })
-  expect(await statesAt(journal, clock.wallMs())).toEqual(['web-1 down'])
-  expect(await statesAt(journal, clock.wallMs() - 1)).toEqual(['web-1 ready'])
-  await journal.close()
-  expect((await journalIn()).pools()).toMatchObject([{ state: 'down' }])
+  eventLog.append({ kind: 'check', ...server, before: 'ready', after: 'down', reason: 'refused' })
+  expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 down'])
+  expect(await statesAt(eventLog, clock.wallMs() - 1)).toEqual(['web-1 ready'])
+  await eventLog.close()
+  expect((await eventLogIn()).pools()).toMatchObject([{ state: 'down' }])
 })
 
-test('the journal stays below its size limit, drops the oldest records, and still knows the pools', async () => {
+test('the event log stays below its size limit, drops the oldest records, and still knows the pools', async () => {
   const maxBytes = 1 << 20
-  const journal = await journalIn({}, { maxBytes })
-  journal.append(receipt(change('1', 'ready')))
+  const eventLog = await eventLogIn({}, { maxBytes })
+  eventLog.append(receipt(change('1', 'ready')))
   const sizes: number[] = []
   for (let i = 0; i < 9000; i++) {
     clock.advance(10)
-    journal.append(guard(`${i} ${'x'.repeat(200)}`))
-    if (i % 100 === 0) await journal.flush()
+    eventLog.append(guard(`${i} ${'x'.repeat(200)}`))
+    if (i % 100 === 0) await eventLog.flush()
     if (i % 500 === 0) sizes.push(onDisk())
   }
-  await journal.flush()
+  await eventLog.flush()
   expect(Math.max(...sizes)).toBeLessThanOrEqual(maxBytes)
-  expect(await statesAt(journal, clock.wallMs())).toEqual(['web-1 ready'])
-  const oldest = (await journal.read({ after: 0, limit: 1 })).records[0]
+  expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
+  const oldest = (await eventLog.read({ after: 0, limit: 1 })).records[0]
   expect(oldest?.index).toBeGreaterThan(1000)
-  expect(journal.beginsAt).toBeLessThanOrEqual(oldest?.at as number)
-  expect(await journal.poolsAt((journal.beginsAt as number) - 1)).toBeUndefined()
-  await journal.close()
-  const again = await journalIn({}, { maxBytes })
-  expect(await statesAt(again, (journal.beginsAt as number) + 10)).toEqual(['web-1 ready'])
+  expect(eventLog.beginsAt).toBeLessThanOrEqual(oldest?.at as number)
+  expect(await eventLog.poolsAt((eventLog.beginsAt as number) - 1)).toBeUndefined()
+  await eventLog.close()
+  const again = await eventLogIn({}, { maxBytes })
+  expect(await statesAt(again, (eventLog.beginsAt as number) + 10)).toEqual(['web-1 ready'])
 })
 
 const onDisk = () =>
   readdirSync(directory).reduce((sum, name) => sum + statSync(join(directory, name)).size, 0)
 
 test('a segment with a damaged snapshot is read together with the previous one', async () => {
-  const journal = await journalIn({}, { maxBytes: 1 << 20 })
-  journal.append(receipt(change('1', 'ready')))
+  const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
+  eventLog.append(receipt(change('1', 'ready')))
   const filled = async () => {
     const segments = readdirSync(directory).length
     while (readdirSync(directory).length === segments) {
-      journal.append(guard('x'.repeat(900)))
-      await journal.flush()
+      eventLog.append(guard('x'.repeat(900)))
+      await eventLog.flush()
     }
   }
   await filled()
-  journal.append(receipt(change('2', 'ready')))
+  eventLog.append(receipt(change('2', 'ready')))
   await filled()
-  await journal.close()
+  await eventLog.close()
   const newest = join(directory, readdirSync(directory).sort().at(-1) as string)
   const bytes = readFileSync(newest)
   bytes[20] = 0
   writeFileSync(newest, bytes)
-  const again = await journalIn({}, { maxBytes: 1 << 20 })
+  const again = await eventLogIn({}, { maxBytes: 1 << 20 })
   expect(await again.poolsAt(clock.wallMs())).toMatchObject({ isComplete: true })
   expect(await statesAt(again, clock.wallMs())).toEqual(['web-1 ready', 'web-2 ready'])
   expect(again.pools().map(({ server }) => server)).toEqual(['web-1', 'web-2'])
@@ -288,31 +288,31 @@ test('a full disk is reported once, loses only the records of that time, and wri
     return file
   }
   const { log, sentences } = recordingLog()
-  const journal = await journalIn({ open, log })
-  journal.append(receipt(change('1', 'ready')))
-  await journal.flush()
+  const eventLog = await eventLogIn({ open, log })
+  eventLog.append(receipt(change('1', 'ready')))
+  await eventLog.flush()
   isFull = true
   for (const server of ['2', '3', '4']) {
-    journal.append(receipt(change(server, 'ready')))
-    await journal.flush()
+    eventLog.append(receipt(change(server, 'ready')))
+    await eventLog.flush()
     clock.advance(5_000)
-    await journal.flush()
+    await eventLog.flush()
   }
-  expect(journal.problem).toMatch(
+  expect(eventLog.problem).toMatch(
     /cannot be written: ENOSPC: no space left on device, write; 3 records are missing/,
   )
   isFull = false
   clock.advance(5_000)
-  await journal.flush()
-  expect(journal.problem).toBeUndefined()
-  journal.append(guard('back'))
-  expect((await journal.read({})).records).toMatchObject([
+  await eventLog.flush()
+  expect(eventLog.problem).toBeUndefined()
+  eventLog.append(guard('back'))
+  expect((await eventLog.read({})).records).toMatchObject([
     { kind: 'receipt' },
     { kind: 'agent', event: 'gap', missing: 3, reason: 'ENOSPC: no space left on device, write' },
     { kind: 'guard' },
   ])
   expect(sentences.filter(sentence => sentence.includes('cannot be written'))).toHaveLength(1)
-  expect(await statesAt(journal, clock.wallMs())).toEqual([
+  expect(await statesAt(eventLog, clock.wallMs())).toEqual([
     'web-1 ready',
     'web-2 ready',
     'web-3 ready',
@@ -323,15 +323,15 @@ test('a full disk is reported once, loses only the records of that time, and wri
 test('a directory that cannot be created is reported, and is used as soon as it can be', async () => {
   const blocked = join(directory, 'state')
   writeFileSync(blocked, '')
-  const journal = await journalIn({}, { directory: join(blocked, 'journal') })
-  expect(journal.problem).toMatch(/ENOTDIR|EEXIST/)
-  journal.append(receipt(change('1', 'ready')))
-  expect((await journal.read({})).records).toEqual([])
+  const eventLog = await eventLogIn({}, { directory: join(blocked, 'event-log') })
+  expect(eventLog.problem).toMatch(/ENOTDIR|EEXIST/)
+  eventLog.append(receipt(change('1', 'ready')))
+  expect((await eventLog.read({})).records).toEqual([])
   rmSync(blocked)
   mkdirSync(blocked)
   clock.advance(5_000)
-  expect((await journal.read({})).records).toMatchObject([{ event: 'gap', missing: 1 }])
-  expect(await statesAt(journal, clock.wallMs())).toEqual(['web-1 ready'])
+  expect((await eventLog.read({})).records).toMatchObject([{ event: 'gap', missing: 1 }])
+  expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
 })
 
 test('a disk that hangs delays nobody, and memory stays limited', async () => {
@@ -347,22 +347,22 @@ test('a disk that hangs delays nobody, and memory stays limited', async () => {
     }
     return file
   }
-  const journal = await journalIn({ open })
-  journal.append(guard('first'))
-  await journal.flush()
+  const eventLog = await eventLogIn({ open })
+  eventLog.append(guard('first'))
+  await eventLog.flush()
   isHanging = true
-  for (let i = 0; i < 6000; i++) journal.append(guard('x'.repeat(1000)))
-  expect(journal.problem).toMatch(/faster than the disk/)
-  const read = journal.read({})
+  for (let i = 0; i < 6000; i++) eventLog.append(guard('x'.repeat(1000)))
+  expect(eventLog.problem).toMatch(/faster than the disk/)
+  const read = eventLog.read({})
   await vi.waitFor(async () => {
     clock.advance(1_000) // the time that a read waits
     expect(whats(await Promise.race([read, Promise.resolve({ records: [] })]))).toEqual(['first'])
   }, 60_000)
   isHanging = false
   release()
-  await journal.flush()
-  expect(journal.problem).toBeUndefined()
-  const [gap] = (await journal.read({ kinds: ['agent'] })).records
+  await eventLog.flush()
+  expect(eventLog.problem).toBeUndefined()
+  const [gap] = (await eventLog.read({ kinds: ['agent'] })).records
   expect(gap).toMatchObject({ event: 'gap' })
   expect((gap as AgentEntry).missing).toBeGreaterThan(3000)
 })
@@ -374,7 +374,7 @@ test('records stay in order if the clock goes back, and a time that occurs twice
     wallMs: () => wallMs,
     after: (ms, fn) => clock.after(ms, fn),
   }
-  const journal = await journalIn({ clock: moved })
+  const eventLog = await eventLogIn({ clock: moved })
   for (const [at, server] of [
     [5_000, '1'],
     [9_000, '2'],
@@ -382,43 +382,43 @@ test('records stay in order if the clock goes back, and a time that occurs twice
     [6_000, '4'],
   ] as const) {
     wallMs = at
-    journal.append(receipt(change(server, 'ready')))
+    eventLog.append(receipt(change(server, 'ready')))
   }
-  const { records } = await journal.read({})
+  const { records } = await eventLog.read({})
   expect(records.map(({ at }) => at)).toEqual([5_000, 9_000, 4_000, 6_000])
-  expect(await statesAt(journal, 5_500)).toEqual(['web-1 ready', 'web-2 ready', 'web-3 ready'])
-  expect(await statesAt(journal, 6_000)).toHaveLength(4)
+  expect(await statesAt(eventLog, 5_500)).toEqual(['web-1 ready', 'web-2 ready', 'web-3 ready'])
+  expect(await statesAt(eventLog, 6_000)).toHaveLength(4)
 })
 
 test('a receipt with too many changes for one record is split, and no change is missing', async () => {
-  const journal = await journalIn()
+  const eventLog = await eventLogIn()
   const many = Array.from({ length: 3000 }, (_, i) =>
     change(String(i), 'ready', `10.1.${i >> 8}.${i & 255}:80`),
   )
-  journal.append({
+  eventLog.append({
     ...receipt(...many),
     commands: many.map(({ address }) => `set server ${address}`),
-  } as JournalEntry)
-  const { records } = await journal.read({ limit: 1000 })
+  } as EventLogEntry)
+  const { records } = await eventLog.read({ limit: 1000 })
   expect(records.length).toBeGreaterThan(3)
   expect(records[0]).toMatchObject({ part: 1, parts: records.length, cut: { commands: 3000 } })
-  expect((await journal.poolsAt(clock.wallMs()))?.servers).toHaveLength(3000)
-  await journal.close()
-  expect((await (await journalIn()).poolsAt(clock.wallMs()))?.servers).toHaveLength(3000)
+  expect((await eventLog.poolsAt(clock.wallMs()))?.servers).toHaveLength(3000)
+  await eventLog.close()
+  expect((await (await eventLogIn()).poolsAt(clock.wallMs()))?.servers).toHaveLength(3000)
 })
 
 test('a page has a limited size and says whether there are more records, and the next page continues without a gap', async () => {
-  const journal = await journalIn({}, { maxBytes: 1 << 20 })
-  for (let i = 0; i < 2500; i++) journal.append(guard(`${i}`))
-  await journal.flush()
-  const newest = await journal.read({ limit: 100 })
+  const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
+  for (let i = 0; i < 2500; i++) eventLog.append(guard(`${i}`))
+  await eventLog.flush()
+  const newest = await eventLog.read({ limit: 100 })
   expect([whats(newest)[0], whats(newest).at(-1), newest.more]).toEqual(['2400', '2499', true])
-  const older = await journal.read({ limit: 100, before: newest.records[0]?.index as number })
+  const older = await eventLog.read({ limit: 100, before: newest.records[0]?.index as number })
   expect([whats(older)[0], whats(older).at(-1)]).toEqual(['2300', '2399'])
   const forward: string[] = []
   let after = 0
   for (let more = true; more; ) {
-    const page = await journal.read({ after, limit: 700 })
+    const page = await eventLog.read({ after, limit: 700 })
     forward.push(...(whats(page) as string[]))
     after = page.records.at(-1)?.index as number
     more = page.more
@@ -427,15 +427,15 @@ test('a page has a limited size and says whether there are more records, and the
 })
 
 test('records are found by kind, time, name, and address with or without port', async () => {
-  const journal = await journalIn()
+  const eventLog = await eventLogIn()
   const start = clock.wallMs()
-  journal.append(receipt(change('1', 'ready')))
+  eventLog.append(receipt(change('1', 'ready')))
   clock.advance(1000)
-  journal.append(guard('web-10 is no web-1'))
+  eventLog.append(guard('web-10 is no web-1'))
   clock.advance(1000)
-  journal.append({ kind: 'command', actor: 'root', command: 'drain web-1', outcome: 'done' })
-  const kindsOf = async (query: Parameters<Journal['read']>[0]) =>
-    (await journal.read(query)).records.map(({ kind }) => kind)
+  eventLog.append({ kind: 'command', actor: 'root', command: 'drain web-1', outcome: 'done' })
+  const kindsOf = async (query: Parameters<EventLog['read']>[0]) =>
+    (await eventLog.read(query)).records.map(({ kind }) => kind)
   expect(await kindsOf({ kinds: ['command', 'guard'] })).toEqual(['guard', 'command'])
   expect(await kindsOf({ sinceMs: start + 1, untilMs: start + 1999 })).toEqual(['guard'])
   expect(await kindsOf({ subject: 'web-1' })).toEqual(['receipt', 'command'])
@@ -444,28 +444,28 @@ test('records are found by kind, time, name, and address with or without port', 
   expect(await kindsOf({ subject: '10.0.0' })).toEqual([])
 })
 
-test('a file that is truncated while the journal is open loses only its own records', async () => {
-  const journal = await journalIn()
-  journal.append(guard('one'))
-  await journal.flush()
+test('a file that is truncated while the event log is open loses only its own records', async () => {
+  const eventLog = await eventLogIn()
+  eventLog.append(guard('one'))
+  await eventLog.flush()
   truncateSync(join(directory, readdirSync(directory)[0] as string), 0)
-  journal.append(guard('two'))
-  expect(whats(await journal.read({}))).toEqual(['two'])
+  eventLog.append(guard('two'))
+  expect(whats(await eventLog.read({}))).toEqual(['two'])
 })
 
-test('a directory that was deleted is created again, and the journal still knows the pools', async () => {
-  const journal = await journalIn()
-  journal.append(receipt(change('1', 'ready')))
-  await journal.flush()
+test('a directory that was deleted is created again, and the event log still knows the pools', async () => {
+  const eventLog = await eventLogIn()
+  eventLog.append(receipt(change('1', 'ready')))
+  await eventLog.flush()
   rmSync(directory, { recursive: true })
   clock.advance(200) // the next sync notices it
-  await vi.waitFor(() => expect(journal.problem).toMatch(/ENOENT/), 60_000)
-  expect((await journal.read({})).records).toEqual([])
-  expect(await journal.poolsAt(clock.wallMs())).toBeUndefined()
+  await vi.waitFor(() => expect(eventLog.problem).toMatch(/ENOENT/), 60_000)
+  expect((await eventLog.read({})).records).toEqual([])
+  expect(await eventLog.poolsAt(clock.wallMs())).toBeUndefined()
   clock.advance(5_000)
-  journal.append(guard('lost'))
-  await journal.flush()
-  journal.append(guard('two'))
-  expect(whats(await journal.read({ kinds: ['guard'] }))).toEqual(['two'])
-  expect(await statesAt(journal, clock.wallMs())).toEqual(['web-1 ready'])
+  eventLog.append(guard('lost'))
+  await eventLog.flush()
+  eventLog.append(guard('two'))
+  expect(whats(await eventLog.read({ kinds: ['guard'] }))).toEqual(['two'])
+  expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
 })

@@ -1,16 +1,16 @@
 /**
- * journal: a history on disk of members, services, the agent, changes to HAProxy, commands,
+ * event-log: a history on disk of members, services, the agent, changes to HAProxy, commands,
  * drains and the guards that protect pools. Its size is limited, and a crash does not damage
  * it. Records are lines with a checksum, in segment files. Each segment starts with a snapshot
  * of the pools, so that past pools can be rebuilt.
  */
-export { Journal, openJournal } from './drivers/journal.ts'
-export type { JournalQuery } from './query.ts'
+export { EventLog, openEventLog } from './drivers/event-log.ts'
+export type { EventLogQuery } from './query.ts'
 export type {
   AgentEntry,
   CommandEntry,
-  JournalEntry,
-  JournalRecord,
+  EventLogEntry,
+  EventLogRecord,
   MemberEntry,
   RecordedMember,
   PoolServer,

@@ -12,14 +12,14 @@ import { withoutScaleTags } from '../../cluster/tags/index.ts'
 import { reasonFields, toSentence } from '../../operator/diagnostics/index.ts'
 import {
   type AgentEntry,
-  type Journal,
+  type EventLog,
   type MemberEntry,
-  openJournal,
+  openEventLog,
   type PoolServer,
   type ReceiptChange,
   type RecordedMember,
   type RecordedReceipt,
-} from '../../base/journal/index.ts'
+} from '../../base/event-log/index.ts'
 import type { DetectionChange, Reason } from '../../balancer/pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../balancer/haproxy/index.ts'
 import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../gossip/serf/index.ts'
@@ -33,26 +33,29 @@ interface WriterDeps {
 
 /** A change of a server, with its reason as a code. */
 type Change = Omit<ReceiptChange, 'reason' | 'why'> & { readonly reason: Reason }
-/** A server that HAProxy has now, in the form of the journal. */
+/** A server that HAProxy has now, in the form of the event log. */
 type CurrentServer = Omit<PoolServer, 'since' | 'reason'> & { readonly reason: Reason }
 
-/** Opens the journal in the state directory. The scope closes it. */
-export async function startJournalWriter(
-  config: { readonly state_dir: string; readonly journal: { readonly max_bytes: number } },
+/** Opens the event log in the state directory. The scope closes it. */
+export async function startEventLogWriter(
+  config: { readonly state_dir: string; readonly event_log: { readonly max_bytes: number } },
   deps: WriterDeps,
   scope: Scope,
-): Promise<JournalWriter> {
-  const log = componentLog(deps.log, 'journal')
-  const settings = { directory: join(config.state_dir, 'journal'), maxBytes: config.journal.max_bytes }
-  const journal = await openJournal(settings, { ...deps, log })
-  const writer = new JournalWriter(journal, deps)
+): Promise<EventLogWriter> {
+  const log = componentLog(deps.log, 'event-log')
+  const settings = {
+    directory: join(config.state_dir, 'event-log'),
+    maxBytes: config.event_log.max_bytes,
+  }
+  const eventLog = await openEventLog(settings, { ...deps, log })
+  const writer = new EventLogWriter(eventLog, deps)
   scope.defer(() => writer.end())
   return writer
 }
 
-/** Writes other modules' events to the journal. Only `end` waits for the disk. Never throws. */
-export class JournalWriter {
-  readonly journal: Journal
+/** Writes other modules' events to the event log. Only `end` waits for the disk. Never throws. */
+export class EventLogWriter {
+  readonly eventLog: EventLog
   readonly #clock: Clock
   readonly #pid: number
   #node = '' // set by `followMembers`
@@ -63,8 +66,8 @@ export class JournalWriter {
   /** The record that `end` writes. Undefined if the agent's start was not recorded. */
   #endRecord: { readonly event: AgentEntry['event']; readonly reason?: string } | undefined
 
-  constructor(journal: Journal, { clock, pid }: Pick<WriterDeps, 'clock' | 'pid'>) {
-    this.journal = journal
+  constructor(eventLog: EventLog, { clock, pid }: Pick<WriterDeps, 'clock' | 'pid'>) {
+    this.eventLog = eventLog
     this.#clock = clock
     this.#pid = pid
   }
@@ -74,18 +77,18 @@ export class JournalWriter {
     receipt: Omit<RecordedReceipt, 'changes'> & { readonly changes: readonly Change[] },
   ): void {
     const changes = receipt.changes.map(change => ({ ...change, ...reasonFields(change.reason) }))
-    this.journal.append({ kind: 'receipt', ...receipt, changes })
+    this.eventLog.append({ kind: 'receipt', ...receipt, changes })
   }
 
   /** Records that HAProxy's checks took a server out of traffic, or put it back. */
   recordCheck(check: CheckChange): void {
-    this.journal.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
+    this.eventLog.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
   }
 
   recordDetection(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
     const what = isActing ? toSentence(change) : `over: ${toSentence(change)}`
-    this.journal.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
+    this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 
   /**
@@ -94,7 +97,7 @@ export class JournalWriter {
    */
   followMembers(serf: Engine, joinsNow: boolean, scope: Scope): void {
     this.#node = serf.local().name
-    const isEndMissing = this.journal.lastAgentEvent?.event === 'started'
+    const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'
     this.#recordAgent({ event: 'started', ...(isEndMissing ? { reason } : {}) })
     // `recordAtEnd` replaces this when the start is complete.
@@ -112,13 +115,13 @@ export class JournalWriter {
 
   /**
    * Records changes of HAProxy's servers that happened while no agent was running. If the
-   * journal is new, records all servers. Call this before the first `recordReceipt`.
+   * event log is new, records all servers. Call this before the first `recordReceipt`.
    */
   recordMissedChanges({ pools }: Pick<BalancerStatus, 'pools'>): void {
     const current = pools.flatMap(({ name, servers }) =>
       servers.map(server => toCurrentServer(name, server)),
     )
-    const changes = differences(this.journal.pools(), current)
+    const changes = differences(this.eventLog.pools(), current)
     if (changes.length === 0) return
     this.recordReceipt({
       id: `found-${Math.floor(this.#clock.wallMs()).toString(36)}`,
@@ -136,16 +139,22 @@ export class JournalWriter {
     this.#endRecord = { event }
   }
 
-  /** Writes the last record and closes the journal. Can be called twice. */
+  /** Writes the last record and closes the event log. Can be called twice. */
   async end(): Promise<void> {
     if (this.#isClosed) return
     this.#isClosed = true
     if (this.#endRecord !== undefined) this.#recordAgent(this.#endRecord)
-    await this.journal.close()
+    await this.eventLog.close()
   }
 
   #recordAgent(entry: Pick<AgentEntry, 'event' | 'reason'>): void {
-    this.journal.append({ kind: 'agent', node: this.#node, version: VERSION, pid: this.#pid, ...entry })
+    this.eventLog.append({
+      kind: 'agent',
+      node: this.#node,
+      version: VERSION,
+      pid: this.#pid,
+      ...entry,
+    })
   }
 
   #memberEvent(event: SerfEvent): void {
@@ -161,7 +170,7 @@ export class JournalWriter {
     if (event === 'update' && isDeepStrictEqual(before, after)) return
     if (event === 'reap') this.#members.delete(member.name)
     else this.#members.set(member.name, after)
-    this.journal.append({
+    this.eventLog.append({
       kind: 'member',
       event,
       member: member.name,
@@ -178,7 +187,7 @@ export class JournalWriter {
     const isNewlyAdopted = adopted && before === null
     const why = reason ?? (isNewlyAdopted ? ({ code: 'service-adopted' } as const) : undefined)
     const reasons = why && reasonFields(why)
-    this.journal.append({ kind: 'service', service: name, before, after: state, pid, ...reasons })
+    this.eventLog.append({ kind: 'service', service: name, before, after: state, pid, ...reasons })
   }
 }
 
@@ -211,7 +220,7 @@ function differences(recorded: readonly PoolServer[], current: readonly CurrentS
   return [...removals, ...changes]
 }
 
-/** Changes the state `down` to `ready` for the journal: failed checks have their own records. */
+/** Changes the state `down` to `ready` for the event log: failed checks have their own records. */
 function toCurrentServer(
   pool: string,
   { name, ip, port, state, weight, reason }: ServerStatus,

@@ -2,12 +2,12 @@ import { lstat, open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { INDEX_MAX, LINE_BYTES_MAX } from '../line.ts'
 
-const NAME = /^(\d{16})\.journal$/
+const NAME = /^(\d{16})\.events$/
 const CHUNK_BYTES = 256 * 1024
 const NEWLINE = 0x0a
 
 /**
- * A file of the journal. It starts with its own snapshot of the pools. The file's name is the
+ * A file of the event log. It starts with its own snapshot of the pools. The file's name is the
  * index of the first record after this snapshot.
  */
 export interface Segment {
@@ -20,7 +20,7 @@ export interface Segment {
 }
 
 export function segmentPath(directory: string, firstIndex: number): string {
-  return join(directory, `${String(firstIndex).padStart(16, '0')}.journal`)
+  return join(directory, `${String(firstIndex).padStart(16, '0')}.events`)
 }
 
 /**

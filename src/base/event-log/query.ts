@@ -1,12 +1,12 @@
 import { decodeLine, type RecordHead, mayContainText } from './line.ts'
-import type { JournalRecord, RecordKind } from './records.ts'
+import type { EventLogRecord, RecordKind } from './records.ts'
 
 const PAGE_RECORDS_MAX = 1000
 const PAGE_RECORDS_DEFAULT = 100
 const PAGE_BYTES_MAX = 2 * 1024 * 1024
 
 /** Selects records. `sinceMs` and `untilMs` are inclusive, `after` and `before` exclusive. */
-export interface JournalQuery {
+export interface EventLogQuery {
   /** If set, the page has the oldest records after this index. Default: the newest records. */
   readonly after?: number | undefined
   readonly before?: number | undefined
@@ -21,9 +21,9 @@ export interface JournalQuery {
   readonly limit?: number | undefined
 }
 
-export interface JournalPage {
+export interface EventLogPage {
   /** Sorted by index. */
-  readonly records: readonly JournalRecord[]
+  readonly records: readonly EventLogRecord[]
   /**
    * True if there are more records: newer ones if the query has `after`, otherwise older ones.
    */
@@ -34,7 +34,7 @@ export interface JournalPage {
 
 /** Builds a page from any number of lines. Needs memory for about one page. */
 export class PageBuilder {
-  readonly #query: JournalQuery
+  readonly #query: EventLogQuery
   readonly #limit: number
   /** True if a full page has the oldest matching records. Otherwise, it has the newest. */
   readonly keepsOldest: boolean
@@ -44,7 +44,7 @@ export class PageBuilder {
   hasMore = false
   damaged = 0
 
-  constructor(query: JournalQuery) {
+  constructor(query: EventLogQuery) {
     this.#query = query
     this.keepsOldest = query.after !== undefined
     this.#limit = Math.min(Math.max(query.limit ?? PAGE_RECORDS_DEFAULT, 1), PAGE_RECORDS_MAX)
@@ -70,9 +70,9 @@ export class PageBuilder {
     }
   }
 
-  build(): JournalPage {
+  build(): EventLogPage {
     this.dropExcess()
-    const records = this.#lines.map(({ line }) => decodeLine(line)).filter(isJournalRecord)
+    const records = this.#lines.map(({ line }) => decodeLine(line)).filter(isEventLogRecord)
     return { records, more: this.hasMore, damaged: this.damaged }
   }
 
@@ -91,16 +91,16 @@ export class PageBuilder {
     if (subject === undefined) return true
     if (!mayContainText(line, subject)) return false
     const record = decodeLine(line)
-    return isJournalRecord(record) && mentions(record, subject)
+    return isEventLogRecord(record) && mentions(record, subject)
   }
 }
 
-function isJournalRecord(record: ReturnType<typeof decodeLine>): record is JournalRecord {
+function isEventLogRecord(record: ReturnType<typeof decodeLine>): record is EventLogRecord {
   return record !== undefined && record.kind !== 'snapshot'
 }
 
 /** True if the record contains this name or address. The port can be omitted. */
-export function mentions(record: JournalRecord, subject: string): boolean {
+export function mentions(record: EventLogRecord, subject: string): boolean {
   for (const found of subjectsOf(record, 0))
     if (found === subject || hostOf(found) === subject) return true
   return false

@@ -1,4 +1,4 @@
-/** The records of the journal. Each is a JSON object with an index, a time and a kind. */
+/** The records of the event log. Each is a JSON object with an index, a time and a kind. */
 
 /** A reason as a code, with the values in its sentence. */
 export interface Why {
@@ -156,7 +156,7 @@ export interface CheckEntry {
   readonly why?: Why
 }
 
-/** Something happened to the agent. `gap`: the journal could not be written for some time. */
+/** Something happened to the agent. `gap`: the event log could not be written for some time. */
 export interface AgentEntry {
   readonly kind: 'agent'
   readonly event: 'started' | 'stopped' | 'handed over' | 'gap'
@@ -200,8 +200,8 @@ export interface AddressEntry {
   readonly why: Why
 }
 
-/** A record before the journal has given it an index and a time. */
-export type JournalEntry =
+/** A record before the event log has given it an index and a time. */
+export type EventLogEntry =
   | StatusEntry
   | ScaleEntry
   | AddressEntry
@@ -214,7 +214,7 @@ export type JournalEntry =
   | CheckEntry
   | AgentEntry
 
-export type JournalRecord = JournalEntry & {
+export type EventLogRecord = EventLogEntry & {
   /** Sort records by index, not by time: the clock can be set back. Indexes can have gaps. */
   readonly index: number
   /** Wall clock time in milliseconds since 1970. */
@@ -253,4 +253,4 @@ export interface SnapshotRecord {
   readonly previous?: { readonly minAt: number; readonly maxAt: number }
 }
 
-export type AnyRecord = JournalRecord | SnapshotRecord
+export type AnyRecord = EventLogRecord | SnapshotRecord

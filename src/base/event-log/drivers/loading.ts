@@ -19,7 +19,7 @@ interface NewestSegment {
   readonly readError?: string
 }
 
-export interface LoadedJournal extends NewestSegment {
+export interface LoadedEventLog extends NewestSegment {
   readonly segments: readonly Segment[]
 }
 
@@ -30,7 +30,7 @@ const UNREADABLE_SKIP = 1e9
  * Reads the whole newest segment, but only the start of the others.
  * @throws the system's error
  */
-export async function loadJournal(directory: string): Promise<LoadedJournal> {
+export async function loadEventLog(directory: string): Promise<LoadedEventLog> {
   await makeDirectory(directory, 0o700)
   const segments = await listSegments(directory)
   for (const [i, segment] of segments.slice(0, -1).entries()) {

@@ -1,5 +1,5 @@
 import { RECORD_BYTES_MAX } from './line.ts'
-import type { JournalEntry, PoolServer, ReceiptEntry } from './records.ts'
+import type { EventLogEntry, PoolServer, ReceiptEntry } from './records.ts'
 
 /**
  * Limits for lists and texts in a long record, tried in this order until it is short enough.
@@ -28,7 +28,7 @@ const CUTS_MAX = 16
  * entries, lists and texts are cut, and the field `cut` has their full lengths. But a receipt
  * keeps all its changes, if necessary in several records: the pools are rebuilt from them.
  */
-export function fitEntry(entry: JournalEntry): object[] {
+export function fitEntry(entry: EventLogEntry): object[] {
   if (bytesOf(entry) <= BODY_BYTES_MAX) return [entry]
   return entry.kind === 'receipt' ? receiptParts(entry) : [shorten(entry, BODY_BYTES_MAX)]
 }

@@ -1,5 +1,5 @@
 import type { HistoryPage, HistoryPools, RequestOf, Summary } from '../../cluster/api/index.ts'
-import type { Journal, JournalQuery, PoolServer } from '../../base/journal/index.ts'
+import type { EventLog, EventLogQuery, PoolServer } from '../../base/event-log/index.ts'
 import { matchesName, resolveServer, toNamedServer } from '../../balancer/pool/index.ts'
 
 /** The latest time that `toISOString` accepts. */
@@ -7,33 +7,33 @@ const TIME_MS_MAX = 8.64e15
 
 /** Answers `GET /v1/history`. @throws the system's error if `at` is set and reading fails */
 export async function historyOf(
-  journal: Journal,
+  eventLog: EventLog,
   { at, what: subject, since, until, kind, ...page }: RequestOf<'GET /v1/history'>,
   past?: { summaryAt(atMs: number): Promise<Summary | undefined> },
 ): Promise<HistoryPage | HistoryPools> {
   if (at !== undefined)
-    return { ...(await poolsOf(journal, at, subject)), summary: await past?.summaryAt(at) }
+    return { ...(await poolsOf(eventLog, at, subject)), summary: await past?.summaryAt(at) }
   const query = { ...page, sinceMs: since, untilMs: until, kinds: kind }
-  if (subject === undefined) return await pageOf(journal, query)
-  const servers = journal
+  if (subject === undefined) return await pageOf(eventLog, query)
+  const servers = eventLog
     .pools()
     .map(({ pool, server, address }) => toNamedServer(pool, server, address))
-  return await pageOf(journal, { ...query, subject: resolveServer(subject, servers).server })
+  return await pageOf(eventLog, { ...query, subject: resolveServer(subject, servers).server })
 }
 
-async function pageOf(journal: Journal, query: JournalQuery): Promise<HistoryPage> {
-  const page = await journal.read(query)
+async function pageOf(eventLog: EventLog, query: EventLogQuery): Promise<HistoryPage> {
+  const page = await eventLog.read(query)
   const records = page.records.map(record => ({ ...record, at: isoOf(record.at) }))
-  return { ...page, records, begins: beginsOf(journal), problem: journal.problem }
+  return { ...page, records, begins: beginsOf(eventLog), problem: eventLog.problem }
 }
 
 async function poolsOf(
-  journal: Journal,
+  eventLog: EventLog,
   at: number,
   subject: string | undefined,
 ): Promise<HistoryPools> {
-  const past = await journal.poolsAt(at)
-  const times = { at: isoOf(at), begins: beginsOf(journal) }
+  const past = await eventLog.poolsAt(at)
+  const times = { at: isoOf(at), begins: beginsOf(eventLog) }
   // `whole` is false only if a known list may lack servers.
   if (past === undefined) return { ...times, known: false, servers: [], whole: true }
   const { servers, agent, isComplete } = past
@@ -50,7 +50,7 @@ async function poolsOf(
   }
 }
 
-function beginsOf({ beginsAt }: Journal): string | undefined {
+function beginsOf({ beginsAt }: EventLog): string | undefined {
   return beginsAt === undefined ? undefined : isoOf(beginsAt)
 }
 

@@ -4,7 +4,7 @@ import { fitEntry } from './fit-entry.ts'
 import { decodeLine, encodeLine, mayContainText, RECORD_BYTES_MAX, readHead } from './line.ts'
 import { Pools } from './pools.ts'
 import { mentions } from './query.ts'
-import type { AnyRecord, JournalEntry, JournalRecord, ReceiptChange } from './records.ts'
+import type { AnyRecord, EventLogEntry, EventLogRecord, ReceiptChange } from './records.ts'
 
 const record = (body: object): AnyRecord =>
   ({ index: 7, at: 1_763_726_587_000, kind: 'guard', ...body }) as AnyRecord
@@ -55,7 +55,7 @@ test('a record that is too long is shortened, and has the full lengths of the fi
     },
   ] as const
   for (const entry of entries) {
-    const [body, ...more] = fitEntry(entry as JournalEntry)
+    const [body, ...more] = fitEntry(entry as EventLogEntry)
     expect(more).toEqual([])
     expect(Buffer.byteLength(JSON.stringify(body))).toBeLessThan(RECORD_BYTES_MAX)
     expect(body).toMatchObject({ kind: entry.kind, cut: expect.anything() })
@@ -86,7 +86,7 @@ test('a receipt that is split over several records gives the same pools as its c
   }
   fc.assert(
     fc.property(fc.array(change, { maxLength: 600, size: 'max' }), changes => {
-      const bodies = fitEntry({ ...receipt, changes } as JournalEntry)
+      const bodies = fitEntry({ ...receipt, changes } as EventLogEntry)
       const [folded, oneByOne] = [new Pools({ isComplete: true }), new Pools({ isComplete: true })]
       for (const body of bodies) {
         const json = JSON.stringify({ index: 1, at: 1, ...body })
@@ -130,7 +130,7 @@ test('records with any structure can be searched and applied without an error', 
         servers: value,
         part: 1,
         parts: 1,
-      } as unknown as JournalRecord
+      } as unknown as EventLogRecord
       mentions(written, what)
       const pools = new Pools()
       for (const kind of ['receipt', 'snapshot', 'agent'] as const)

@@ -2,7 +2,7 @@ import { access, type FileHandle, open, rm, truncate } from 'node:fs/promises'
 import { makeDirectory, syncDirectory } from '../../tools/index.ts'
 import { encodeLine } from '../line.ts'
 import type { Pools } from '../pools.ts'
-import type { LoadedJournal } from './loading.ts'
+import type { LoadedEventLog } from './loading.ts'
 import { type Segment, segmentPath } from './segments.ts'
 
 /** Opens a file for appending. @param isNew if true, the file must not exist yet */
@@ -11,14 +11,14 @@ export type OpenFile = (path: string, isNew: boolean) => Promise<FileHandle>
 export const openFile: OpenFile = (path, isNew) => open(path, isNew ? 'ax' : 'a', 0o600)
 
 /**
- * A full journal usually has at least this many segments, so deleting the oldest loses little.
+ * A full event log usually has at least this many segments, so deleting the oldest loses little.
  */
 const SEGMENTS_MIN = 16
 /** A segment of this size is read in about 20 ms. */
 const SEGMENT_BYTES_MAX = 4 * 1024 * 1024
 
-export interface JournalConfig {
-  /** Created with mode 0700 if it is missing. Each journal needs its own directory. */
+export interface EventLogConfig {
+  /** Created with mode 0700 if it is missing. Each event log needs its own directory. */
   readonly directory: string
   /**
    * Maximum size on disk. Above it, the oldest records are deleted. Large snapshots can exceed
@@ -32,14 +32,14 @@ export interface JournalConfig {
  * Call `abandon` after an error: it removes incomplete records from the end of the file.
  */
 export class SegmentWriter {
-  readonly #config: JournalConfig
+  readonly #config: EventLogConfig
   readonly #open: OpenFile
   readonly #segmentBytes: number
   #segments: Segment[] = []
   #file: FileHandle | undefined
   #snapshotBytes = 0
 
-  constructor(config: JournalConfig, open: OpenFile) {
+  constructor(config: EventLogConfig, open: OpenFile) {
     this.#config = config
     this.#open = open
     this.#segmentBytes = Math.min(SEGMENT_BYTES_MAX, Math.floor(config.maxBytes / SEGMENTS_MIN))
@@ -51,7 +51,7 @@ export class SegmentWriter {
   }
 
   /** Continues the newest segment on the disk. Sets `segments` even if it throws. */
-  async continueFrom(loaded: LoadedJournal): Promise<void> {
+  async continueFrom(loaded: LoadedEventLog): Promise<void> {
     const { segments, snapshotBytes, incompleteBytes, readError } = loaded
     this.#segments = [...segments]
     this.#snapshotBytes = snapshotBytes
