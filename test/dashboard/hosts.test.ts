@@ -1,4 +1,4 @@
-/** Tests the dashboard's requests to other hosts: their figures, a restart, the stop of a deploy. */
+/** Tests the dashboard's requests to other hosts: their metrics, a restart, the stop of a deploy. */
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'

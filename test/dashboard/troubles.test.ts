@@ -20,7 +20,7 @@ import { SERVERS, Shop } from './support/shop.ts'
 import { type Trouble, TROUBLES } from './support/troubles.ts'
 
 const PICTURES = process.env['PICTURES']
-/** After this time, the figures are those of the trouble. */
+/** After this time, the metrics are those of the trouble. */
 const SETTLE_MS = 2_500
 
 let browser: Browser

@@ -157,13 +157,13 @@ test('the search finds a container from each view', { tags: 'long' }, async () =
   expect(await flawsOf(page)).toEqual([])
 })
 
-test('what the figures lack is one click away, and a card has the facts of a container', {
+test('what the metrics lack is one click away, and a card has the facts of a container', {
   tags: 'long',
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS['sites in trouble'])
   agent.notes = ['For 3 s of this time, lb-1 has counted nothing.']
   await using page = await openPage(browser, agent.link(), PHONE)
-  await button(page, 'These figures are not complete').click()
+  await button(page, 'These metrics are not complete').click()
   await page.getByText('has counted nothing').waitFor()
   expect(await flawsOf(page)).toEqual([])
   expect(await page.locator('.open-site', { hasText: 'wiki' }).innerText()).toContain(

@@ -85,7 +85,7 @@ test("with an own template, a backend's requests count for its pool, and those o
   expect(await ask(`http://${tier.ip(1)}:8080/`)).toBe('status 503')
 
   const { pools = {} } = await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/figures', { range: '10m', each: true }),
+    () => apiRequest(lb.socket, 'GET /v1/metric-history', { range: '10m', each: true }),
     ({ series }) => series.failed === 1,
   )
   expect(Object.keys(pools)).toEqual(['web'])

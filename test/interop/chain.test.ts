@@ -110,7 +110,7 @@ test('a classic template refuses a Serf agent whose name would break hand-made h
   expect(readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')).toBe(configuration)
   expect(await readyIn(balancer)).toEqual(['plain'])
   expect(await ask(tier.site)).toBe('plain')
-  const expected = /\.pid$|^lb\/s\/traffic(\/\w+\.jsonl)?$/ // the clock decides when figures are saved
+  const expected = /\.pid$|^lb\/s\/traffic(\/\w+\.jsonl)?$/ // the clock decides when metrics are saved
   expect(files().filter(file => !before.includes(file) && !expected.test(file))).toEqual([])
 })
 

@@ -3,7 +3,7 @@
  * kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale
  */
 import { mean } from '../statistics.ts'
-import { type Application, capacityOf, type Reading, type Scaler } from './site.ts'
+import { type Application, capacityOf, type LoadSample, type Scaler } from './site.ts'
 
 export interface HpaSettings {
   /** The wanted use of the CPU request, 0 to 1. */
@@ -23,17 +23,17 @@ const SAMPLE_AGE_SECONDS = 7
 export function kubernetesScaler(application: Application, settings: HpaSettings): Scaler {
   const targetCores = (settings.target * capacityOf(application) * application.cpuMs) / 1_000
   let recommendations: number[] = []
-  return reading => {
-    const current = reading.replicas.length
-    if (reading.second % PERIOD_SECONDS !== 0 || reading.second === PERIOD_SECONDS) return current
-    const recommended = recommend(reading, targetCores)
+  return sample => {
+    const current = sample.replicas.length
+    if (sample.second % PERIOD_SECONDS !== 0 || sample.second === PERIOD_SECONDS) return current
+    const recommended = recommend(sample, targetCores)
     recommendations = [...recommendations, recommended].slice(-settings.downSeconds / PERIOD_SECONDS)
     if (recommended > current) return Math.min(recommended, Math.max(2 * current, current + 4))
     return Math.min(current, Math.max(...recommendations))
   }
 }
 
-function recommend({ second, replicas }: Reading, targetCores: number): number {
+function recommend({ second, replicas }: LoadSample, targetCores: number): number {
   const to = second - SAMPLE_AGE_SECONDS
   const measured = replicas.filter(({ readyAtSecond }) => second - readyAtSecond >= PERIOD_SECONDS)
   if (measured.length === 0) return replicas.length

@@ -32,7 +32,7 @@ export interface Counts {
 }
 
 /** The things that a scaler can measure at the end of a second. */
-export interface Reading {
+export interface LoadSample {
   readonly second: number
   readonly balancers: readonly Readonly<Counts>[]
   /** The replicas that start or serve. */
@@ -40,7 +40,7 @@ export interface Reading {
 }
 
 /** Is called each second. @returns the wanted number of replicas */
-export type Scaler = (reading: Reading) => number
+export type Scaler = (sample: LoadSample) => number
 
 export interface SiteRun {
   readonly trace: Trace
@@ -139,7 +139,7 @@ class Site {
   }
 
   /** Lets one second pass. */
-  serve(second: number): Reading {
+  serve(second: number): LoadSample {
     const rate = this.#run.trace.loadAt(second + 0.5) * capacityOf(this.#run.application)
     const serving = this.#replicas.filter(({ readyAtSecond }) => readyAtSecond <= second)
     const endMs = (second + 1) * 1_000

@@ -232,8 +232,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   async countFailed(pool: string): Promise<number> {
-    const sinceLastReading = await this.metrics.countNewFailures(pool)
-    return sinceLastReading + (this.metrics.ofPool(pool)?.totals.failed ?? 0)
+    const sinceLastSample = await this.metrics.countNewFailures(pool)
+    return sinceLastSample + (this.metrics.ofPool(pool)?.totals.failed ?? 0)
   }
 
   isSticky(pool: string): boolean {

@@ -4,7 +4,7 @@ import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
 import {
   answerFacts,
   askForSummary,
-  loadFigures,
+  loadTrafficMetrics,
   loadReport,
   OtherAgents,
   scaleList,
@@ -51,9 +51,9 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   }
   report = await startReport(node, parts, sources)
   const { reporter, traffic } = report ?? {}
-  const askForFigures = async () => {
+  const askForMetrics = async () => {
     const query = { range: '10m' } as const
-    return await (traffic?.figures(query) ?? (await loadFigures()).askForFigures(node, query))
+    return await (traffic?.metrics(query) ?? (await loadTrafficMetrics()).askForMetrics(node, query))
   }
   components.add({
     api: {
@@ -68,7 +68,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
           service === undefined ? all : [requireReplicas(all, service, node)],
         )
       },
-      'GET /v1/why': ({ what }) => whyReport(sources, what, askForFigures),
+      'GET /v1/why': ({ what }) => whyReport(sources, what, askForMetrics),
     },
     alerts: () => sinks.alerts(),
   })
@@ -138,10 +138,10 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       'GET /v1/report': ({ at }) => reporter.moment(at),
       'GET /v1/view': ({ changed }) => reporter.view(changed),
       'GET /v1/traffic': () => reporter.traffic(),
-      'GET /v1/figures': query => traffic.history(query),
+      'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
       'GET /v1/hosts': () => hosts.list(reporter.report().pools),
-      'GET /v1/own-figures': query => traffic.ownFigures(query),
+      'GET /v1/own-metrics': query => traffic.ownMetrics(query),
       'GET /v1/own-traffic': query => traffic.ownTraffic(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
       'GET /metrics': () =>

@@ -9,7 +9,7 @@ export interface LogSample {
   readonly weight: number
 }
 
-/** The requests that have ended since the last reading. */
+/** The requests that have ended since the last sample. */
 export interface LoggedRequests {
   /** All that have ended before their answer was complete, or with a gRPC error in place of an answer. */
   readonly earlyEnds: readonly AccessRecord[]
@@ -20,7 +20,7 @@ export interface LoggedRequests {
 }
 
 /** A line is in the log a moment after HAProxy has counted its request. */
-const LATE_READINGS = 2
+const LATE_SAMPLES = 2
 /** Each has 256 KiB. Together about 30,000 requests. */
 const PAGES_MAX = 20
 /** Each sample has the newest lines, at most so many. That limits the cost, whatever the traffic is. */
@@ -35,7 +35,7 @@ export class AccessLogReader {
   readonly #supervisor: Pick<Supervisor, 'readLogs'>
   readonly #balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>
   #position: number
-  #readingsLeft = 0
+  #samplesLeft = 0
 
   constructor(
     supervisor: Pick<Supervisor, 'readLogs'>,
@@ -53,11 +53,11 @@ export class AccessLogReader {
    */
   read(hasTrouble: boolean): LoggedRequests | undefined {
     if (!this.#balancer.writesAccessLog()) return undefined
-    this.#readingsLeft = hasTrouble ? LATE_READINGS + 1 : Math.max(0, this.#readingsLeft - 1)
-    const needsAll = this.#readingsLeft > 0
+    this.#samplesLeft = hasTrouble ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
+    const needsAll = this.#samplesLeft > 0
     const { lines, weight } = this.#readLines(needsAll)
-    // No counter shows a failed call. So the first one in a sample makes the next readings complete.
-    if (lines.some(text => FAILED_CALL.test(text))) this.#readingsLeft = LATE_READINGS + 1
+    // No counter shows a failed call. So the first one that is seen makes the next samples read all lines.
+    if (lines.some(text => FAILED_CALL.test(text))) this.#samplesLeft = LATE_SAMPLES + 1
     const parse = (texts: readonly string[]) =>
       texts.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
     const sampleOf = (texts: readonly string[], weight: number): LogSample => ({

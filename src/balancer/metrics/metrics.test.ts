@@ -86,9 +86,9 @@ async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
   return { metrics, haproxy, next }
 }
 
-async function totalsAfter(readings: number, ...answers: Partial<BackendTotals>[]) {
+async function totalsAfter(samples: number, ...answers: Partial<BackendTotals>[]) {
   const { metrics, next } = await start(answers)
-  for (let i = 1; i < readings; i++) await next()
+  for (let i = 1; i < samples; i++) await next()
   return metrics.totalsOf('web')
 }
 

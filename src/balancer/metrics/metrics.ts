@@ -11,7 +11,7 @@ import {
   sumOf,
 } from '../../base/tools/index.ts'
 import type { Balancer, NotableVisitors, Receipt } from '../haproxy/index.ts'
-import { failedOn, LastHour, poolFigures, serverFigures, sumFigures } from './figures.ts'
+import { failedOn, LastHour, poolMetrics, serverMetrics, sumMetrics } from './traffic-metrics.ts'
 import { countUpTo } from './histogram.ts'
 import { PoolSampler, type PoolSamplerDeps } from './pool-sampler.ts'
 import type { BackupServer, Sample } from './sample.ts'
@@ -26,7 +26,7 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
   readonly notableVisitors: () => Promise<NotableVisitors>
 }
 
-/** A slow reading shortens the pause after it, but not below this. */
+/** A slow sample shortens the pause after it, but not below this. */
 const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
 /** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
@@ -41,7 +41,7 @@ const BOUNDS_MS = [
 
 /** Samples the traffic of a balancer once a second, and keeps one series for each pool and server. */
 export class Metrics {
-  /** The series of all pools together. It has only `figures` and answer times. */
+  /** The series of all pools together. It has only `metrics` and answer times. */
   readonly all = new Series()
   readonly #deps: MetricsDeps
   readonly #samples: Listeners<Sample>
@@ -66,7 +66,7 @@ export class Metrics {
     this.#serverSampler = new ServerSampler(deps)
   }
 
-  /** Takes the reading from which the first sample counts, and starts the loop. Never throws. */
+  /** Reads the counters from which the first sample counts, and starts the loop. Never throws. */
   async start(scope: Scope): Promise<void> {
     scope.defer(this.#deps.balancer.onReceipt(receipt => this.#restartSeries(receipt)))
     await this.#step()
@@ -105,12 +105,12 @@ export class Metrics {
   totalsOf(pool: string): PoolMetrics | undefined {
     const series = this.ofPool(pool)
     if (series === undefined) return undefined
-    const { totals, figures, times, failures } = series
+    const { totals, metrics, times, failures } = series
     const answers = (times.size === 0 ? [] : BOUNDS_MS).map(msMax => ({
       msMax,
       count: countUpTo(times, msMax),
     }))
-    return { ...totals, waiting: figures.waiting, answers, failures: [...failures.values()] }
+    return { ...totals, waiting: metrics.waiting, answers, failures: [...failures.values()] }
   }
 
   /**
@@ -179,15 +179,15 @@ export class Metrics {
     for (const [name, pool] of pools) {
       const series = before.get(name) ?? new Series()
       this.#pools.set(name, series)
-      series.figures = poolFigures(pool, spanMs)
+      series.metrics = poolMetrics(pool, spanMs)
       series.addCounts(atMs, pool)
       series.addAnswers(atMs, answers.get(name) ?? [])
       series.addFailures(pool.failures)
     }
-    const rates = [...this.#pools.values()].map(({ figures }) => figures)
-    this.all.figures = sumFigures(rates, 1_000, sumOf(rates, 'waiting'))
+    const rates = [...this.#pools.values()].map(({ metrics }) => metrics)
+    this.all.metrics = sumMetrics(rates, 1_000, sumOf(rates, 'waiting'))
     this.all.addAnswers(atMs, timed)
-    this.#lastHour.add(wallMs, this.all.figures)
+    this.#lastHour.add(wallMs, this.all.metrics)
   }
 
   #addServers({ atMs, servers, serverSpanMs, isReloaded, timed = [] }: Sample): void {
@@ -197,14 +197,14 @@ export class Metrics {
       this.#servers.set(key, { series, seenAtMs: atMs })
       series.meanMs = server.meanMs
       // A new worker knows only a part of the time, so the rates of the sample before stay.
-      if (!isReloaded) series.figures = serverFigures(server, serverSpanMs)
+      if (!isReloaded) series.metrics = serverMetrics(server, serverSpanMs)
       if (!this.#replaced.has(key))
         series.addCounts(atMs, { ...server, requests: server.answers, failed: failedOn(server) })
     }
     if (serverSpanMs > 0) this.#replaced.clear()
     let timedCount = 0
     for (const [key, { series, seenAtMs }] of this.#servers) {
-      if (serverSpanMs > 0 && seenAtMs < atMs) series.figures = NO_TRAFFIC
+      if (serverSpanMs > 0 && seenAtMs < atMs) series.metrics = NO_TRAFFIC
       if (atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
       else if (series.times.size > 0) timedCount++
     }
@@ -221,7 +221,7 @@ export class Metrics {
       const key = `${pool} ${address}`
       const known = this.#servers.get(key)
       if (before !== null || known === undefined) continue
-      if (known.series.figures !== NO_TRAFFIC) this.#replaced.add(key)
+      if (known.series.metrics !== NO_TRAFFIC) this.#replaced.add(key)
       this.#servers.delete(key)
     }
   }

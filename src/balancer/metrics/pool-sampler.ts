@@ -71,7 +71,7 @@ export class PoolSampler {
 
   /**
    * `unanswered` is a difference of counters, which HAProxy's threads change while they are read. So
-   * it can be wrong for a moment. A rise counts only after two more readings, and a fall never does.
+   * it can be wrong for a moment. A rise counts only after two more samples, and a fall never does.
    */
   async #readCounters(): Promise<BackendTotals[]> {
     const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0

@@ -1,4 +1,4 @@
-import type { Figures } from '../../cluster/api/index.ts'
+import type { TrafficMetrics } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import type { Failure } from './failures.ts'
 import { addTo, type Histogram } from './histogram.ts'
@@ -12,7 +12,7 @@ const RECENT_MS = { min: 10_000, max: 3_600_000 }
 /** A server can answer with any status, and each would be a series in Prometheus. */
 const FAILURE_KINDS_MAX = 30
 
-export const NO_TRAFFIC: Figures = { requests: 0, failed: 0, waiting: 0 }
+export const NO_TRAFFIC: TrafficMetrics = { requests: 0, failed: 0, waiting: 0 }
 
 interface Counts {
   readonly requests: number
@@ -27,7 +27,7 @@ interface Counts {
 /** The traffic of a server, of a pool, or of all pools: its last sample, its last seconds, and its totals. */
 export class Series {
   /** The rates of the last sample. */
-  figures = NO_TRAFFIC
+  metrics = NO_TRAFFIC
   /** HAProxy's mean answer time of a server, however old it is. */
   meanMs = 0
   /** The counts since the series began. */

@@ -24,7 +24,7 @@ const COUNTERS = [
   'clientAborts',
   'downs',
 ] as const
-/** Up to this many servers are read each second. A reading of 5,000 servers has 4 MB, and delays changes. */
+/** Up to this many servers are read each second. The statistics of 5,000 servers have 4 MB, and delay changes. */
 const SERVERS_PER_SECOND = 200
 /** While no pool has traffic, the servers are read only once in this many seconds. */
 const IDLE_SECONDS = 5

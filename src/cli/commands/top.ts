@@ -22,7 +22,7 @@ export const command: CommandSpec = {
 }
 
 const POLL_MS = 1_000
-/** A frozen agent must not leave old figures on the screen for long. */
+/** A frozen agent must not leave old metrics on the screen for long. */
 const ANSWER_MS_MAX = 3_000
 const UNLIMITED: Size = { columns: Number.POSITIVE_INFINITY, rows: Number.POSITIVE_INFINITY }
 
@@ -31,7 +31,7 @@ const ENTER = '\u001b[?1049h\u001b[?25l\u001b[?7l'
 const LEAVE = '\u001b[?7h\u001b[?25h\u001b[?1049l'
 const CTRL_C = '\u0003'
 
-/** Shows the figures of the dashboard until q or Ctrl-C. Without a terminal, prints them once. */
+/** Shows the metrics of the dashboard until q or Ctrl-C. Without a terminal, prints them once. */
 async function runTop(options: ApiOptions): Promise<void> {
   const socket = socketOf(options)
   const moment = await askForReport(socket)

@@ -9,10 +9,10 @@ function server(name: string, note = ''): ReportServer {
 /** Pool `api` has 200 servers that are well. In pool `web`, the last server has the `note`. */
 function screenOf(note: string, size: Size): string[] {
   const times = { medianMs: 12, p95Ms: 45, answers: 1_204, windowMs: 10_000 }
-  const figures = { requests: 120.4, failed: 0.02, waiting: 0, times }
+  const metrics = { requests: 120.4, failed: 0.02, waiting: 0, times }
   const moment: ReportMoment = {
     atMs: 0,
-    traffic: { atMs: 0, total: figures, pools: { web: figures }, balancers: {} },
+    traffic: { atMs: 0, total: metrics, pools: { web: metrics }, balancers: {} },
     report: {
       node: 'lb',
       hears: { alive: 3, all: 3 },

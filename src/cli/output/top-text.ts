@@ -1,7 +1,7 @@
 /** The screen of `muster top`. Pure. */
 import {
   type FailureList,
-  type Figures,
+  type TrafficMetrics,
   summaryLine,
   type ReportMoment,
   type ReportPool,
@@ -47,9 +47,9 @@ export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
       columns,
     ),
     ...wrap({ text: summary.detail }, columns),
-    ...wrap({ text: figuresText(isMeasured ? traffic?.total : undefined) }, columns),
+    ...wrap({ text: metricsText(isMeasured ? traffic?.total : undefined) }, columns),
     ...(isMeasured ? (traffic?.missing ?? []) : []).map(({ name, why }) => ({
-      text: `These figures are without ${name}, which ${why}.`,
+      text: `These metrics are without ${name}, which ${why}.`,
       style: 'look' as const,
     })),
     BLANK,
@@ -75,7 +75,7 @@ export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
   return [...head, ...poolLines(moment, Math.max(3, rows - head.length - tail.length)), ...tail]
 }
 
-/** Says that the agent is gone. Old figures are not shown, because they would look like new ones. */
+/** Says that the agent is gone. Old metrics are not shown, because they would look like new ones. */
 export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): Line[] {
   const lines: Line[] = [
     { text: 'Nothing is known about the site now. Asking again each second.', style: 'degraded' },
@@ -142,36 +142,39 @@ function poolRank({ servers }: ReportPool): number {
   return servers.length === 0 || servers.some(({ needsLook }) => needsLook) ? 0 : 1
 }
 
-function poolCells({ title: name, servers }: ReportPool, figures: Figures | undefined): string[] {
+function poolCells(
+  { title: name, servers }: ReportPool,
+  metrics: TrafficMetrics | undefined,
+): string[] {
   const ready = servers.filter(({ state }) => state === 'ready').length
   const note = `${ready} of ${formatCount(servers.length, 'server')} in traffic`
-  return [cut(name, NAME_CHARACTERS_MAX), ...figureCells(figures), note]
+  return [cut(name, NAME_CHARACTERS_MAX), ...metricCells(metrics), note]
 }
 
-function serverCells(server: ReportServer, figures: Figures | undefined): string[] {
+function serverCells(server: ReportServer, metrics: TrafficMetrics | undefined): string[] {
   const { state, note } = server
   const { name } = server.container ?? server
   const words = note === '' && state !== 'ready' ? state : note
   const roles = [server.isBackup && 'backup', server.weight !== undefined && `weight ${server.weight}`]
   const notes = [words, ...roles].filter(Boolean).join(', ')
-  return [`  ${MARKS[state]} ${cut(name, NAME_CHARACTERS_MAX)}`, ...figureCells(figures), notes]
+  return [`  ${MARKS[state]} ${cut(name, NAME_CHARACTERS_MAX)}`, ...metricCells(metrics), notes]
 }
 
-function figuresText(figures: Figures | undefined): string {
-  const [requests, failed, waiting, median, p95] = figureCells(figures)
-  const { windowMs = 0 } = figures?.times ?? {}
+function metricsText(metrics: TrafficMetrics | undefined): string {
+  const [requests, failed, waiting, median, p95] = metricCells(metrics)
+  const { windowMs = 0 } = metrics?.times ?? {}
   const window = windowMs >= 60_000 ? ` (last ${formatAge(windowMs)})` : ''
   return `Requests ${requests}/s   Failed ${failed}/s   Waiting ${waiting}   Median ${median}   95 % ${p95}${window}`
 }
 
-function figureCells(figures: Figures | undefined): string[] {
-  const { times, answerMs } = figures ?? {}
+function metricCells(metrics: TrafficMetrics | undefined): string[] {
+  const { times, answerMs } = metrics ?? {}
   // Without an access log, there is only HAProxy's mean.
   const mean = answerMs === undefined ? '-' : `mean ${numberText(answerMs)} ms`
   return [
-    numberText(figures?.requests),
-    numberText(figures?.failed),
-    numberText(figures?.waiting),
+    numberText(metrics?.requests),
+    numberText(metrics?.failed),
+    numberText(metrics?.waiting),
     times === undefined ? mean : `${times.medianMs} ms`,
     times === undefined ? '-' : `${times.p95Ms} ms`,
   ]

@@ -182,7 +182,7 @@ export const ROUTES = {
     answer: 'TrafficHistory',
     isForBalancers: true,
   },
-  'GET /v1/figures': {
+  'GET /v1/metric-history': {
     summary: 'Returns the traffic of all balancers over time, for a chart.',
     rights: ['socket', 'viewer', 'operator'],
     query: z.object({
@@ -190,7 +190,7 @@ export const ROUTES = {
       pool: shownPool,
       each: params.flag.describe('Also returns a short series for each pool.'),
     }),
-    answer: 'FigureHistory',
+    answer: 'MetricHistory',
     isForBalancers: true,
   },
   'GET /v1/failures': {
@@ -215,7 +215,7 @@ export const ROUTES = {
     isForBalancers: true,
   },
   'GET /metrics': {
-    summary: 'Returns the figures for Prometheus.',
+    summary: 'Returns the metrics for Prometheus.',
     rights: ['socket', 'metrics', 'viewer', 'operator'],
     answer: 'Metrics',
     format: 'metrics',
@@ -625,22 +625,22 @@ export const ROUTES = {
         .wholeNumber()
         .optional()
         .describe('Milliseconds before now. Default: the last second.'),
-      servers: params.flag.describe('Also returns the figures of servers.'),
+      servers: params.flag.describe('Also returns the metrics of servers.'),
     }),
-    answer: 'PeerFigures',
+    answer: 'PeerMetrics',
     answerBytesMax: MIB,
     isForBalancers: true,
     showsSecrets: true,
   },
-  'GET /v1/own-figures': {
-    summary: 'Returns the figures and failed requests of this balancer alone, for other agents.',
+  'GET /v1/own-metrics': {
+    summary: 'Returns the metrics and failed requests of this balancer alone, for other agents.',
     rights: ['socket', 'ring'],
     query: z.object({
       range,
       pool: shownPool,
-      each: params.flag.describe('As for `GET /v1/figures`.'),
+      each: params.flag.describe('As for `GET /v1/metric-history`.'),
     }),
-    answer: 'PeerFigures',
+    answer: 'PeerMetrics',
     answerBytesMax: 2 * MIB,
     isForBalancers: true,
     showsSecrets: true,

@@ -1,4 +1,4 @@
-import type { FigureSeries } from '../../cluster/api/index.ts'
+import type { MetricSeries } from '../../cluster/api/index.ts'
 
 const BEFORE_MS = 90_000
 
@@ -8,7 +8,7 @@ const BEFORE_MS = 90_000
  * @returns undefined if nothing was measured
  */
 export function rateBefore(
-  { points, stepMs }: Pick<FigureSeries, 'points' | 'stepMs'>,
+  { points, stepMs }: Pick<MetricSeries, 'points' | 'stepMs'>,
   untilMs: number,
 ): number | undefined {
   const before = points.filter(({ atMs }) => atMs > untilMs - BEFORE_MS && atMs + stepMs <= untilMs)

@@ -1,6 +1,11 @@
 /** The pools as people see them: sites with a name, a state, and a place in the list. */
 import { computed } from '@preact/signals'
-import type { Figures, ReportPool, ReportServer, TrafficSample } from '../../cluster/api/index.ts'
+import type {
+  TrafficMetrics,
+  ReportPool,
+  ReportServer,
+  TrafficSample,
+} from '../../cluster/api/index.ts'
 import {
   isDown,
   isFound,
@@ -32,7 +37,7 @@ export interface Site {
 const MAP_POOLS_MAX = 3
 /** Only so many sites in trouble are open. The others are the first rows. */
 const OPEN_MAX = 4
-/** The figures of a site are means of this time, or those of a small one would jump between 0 and 1. */
+/** The metrics of a site are means of this time, or those of a small one would jump between 0 and 1. */
 const MEAN_MS = 10_000
 /** The agent's limit for the status `outage`. A site with fewer failures is not the reason for a red page. */
 const HURT_SHARE = 0.05
@@ -90,11 +95,11 @@ export const troubledSites = computed(() =>
 )
 
 /** Returns the traffic of a pool in the last ten seconds. Undefined if it was not measured. */
-export function figuresOfPool(name: string): Figures | undefined {
+export function metricsOfPool(name: string): TrafficMetrics | undefined {
   const all = newSamples.value.flatMap(({ pools }) => pools[name] ?? [])
   const newest = all.at(-1)
   const mean = (part: 'requests' | 'failed') =>
-    all.reduce((sum, figures) => sum + figures[part], 0) / all.length
+    all.reduce((sum, metrics) => sum + metrics[part], 0) / all.length
   return newest && { ...newest, requests: mean('requests'), failed: mean('failed') }
 }
 
@@ -118,7 +123,7 @@ export function foundIn({ name, title, servers }: ReportPool): readonly ReportSe
 
 function siteOf(pool: ReportPool): Site {
   const { servers, name } = pool
-  const { requests = 0, failed = 0, waiting = 0 } = figuresOfPool(name) ?? {}
+  const { requests = 0, failed = 0, waiting = 0 } = metricsOfPool(name) ?? {}
   const ready = isDown.value ? [] : servers.filter(({ state }) => state === 'ready')
   const isBackedUp = ready.length > 0 && ready.every(({ isBackup }) => isBackup)
   const isServing = ready.length > 0 && !isBackedUp && failed + waiting === 0
@@ -144,7 +149,7 @@ function siteOf(pool: ReportPool): Site {
   return site(pool.needsServer ? 'look' : 'idle', count)
 }
 
-function isBad({ failed, waiting }: Figures): boolean {
+function isBad({ failed, waiting }: TrafficMetrics): boolean {
   return failed + waiting > 0
 }
 

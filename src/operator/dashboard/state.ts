@@ -1,7 +1,7 @@
 /** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
 import { computed, signal } from '@preact/signals'
 import type {
-  FigureHistory,
+  MetricHistory,
   Range,
   Login,
   ReportMoment,
@@ -43,7 +43,7 @@ export interface Place {
 export const place = signal<Place>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
-export const charts = signal<{ readonly answer?: FigureHistory; readonly error?: string }>({})
+export const charts = signal<{ readonly answer?: MetricHistory; readonly error?: string }>({})
 /** The troubles that somebody has muted in this browser, each with the end of that. */
 export const mutes = signal<Readonly<Record<string, number>>>({})
 export const search = signal('')
@@ -59,7 +59,7 @@ export const readyIds = computed(() => {
   const servers = report.value?.pools.flatMap(pool => pool.servers) ?? []
   return new Set(servers.filter(({ state }) => state === 'ready').map(({ id }) => id))
 })
-/** The sample can be older than the report. So this leaves out the figures that cannot be true any more. */
+/** The sample can be older than the report. So this leaves out the metrics that cannot be true any more. */
 export const traffic = computed((): TrafficSample | undefined => {
   if (sample.value === undefined || isDown.value) return undefined
   const { total: all, servers } = sample.value
@@ -75,7 +75,7 @@ export const isTroubleNew = computed(() => {
   const { status, sinceMs = 0 } = report.value?.summary ?? {}
   return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })
-/** The class for figures of requests that fail or wait. */
+/** The class for metrics of requests that fail or wait. */
 export const badClass = computed(() => (report.value?.summary.status === 'outage' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */

@@ -39,7 +39,7 @@ export function timeParts(ms: number): [number: string, unit: string] {
     : [String(Number((ms / 1000).toFixed(1))), ' s']
 }
 
-/** Rounds a figure. A small figure never becomes `0`. */
+/** Rounds a number. A small number never becomes `0`. */
 export function amount(value: number | undefined): string {
   if (value === undefined) return '–'
   if (value >= 10_000) return `${Math.round(value / 1000)}k`

@@ -27,5 +27,5 @@ export const loadReport = async () => ({
   ...(await import('./traffic/traffic-store.ts')),
 })
 
-/** Loads the code that asks the balancers for their figures. Other hosts need it only for `muster why`. */
-export const loadFigures = () => import('./traffic/ask-balancers.ts')
+/** Loads the code that asks the balancers for their metrics. Other hosts need it only for `muster why`. */
+export const loadTrafficMetrics = () => import('./traffic/ask-balancers.ts')

@@ -139,8 +139,8 @@ export class ScalingRule {
     this.#waitSeconds = this.#doRequestsWait(mean, second, settings) ? this.#waitSeconds + 1 : 0
     const alerts = this.#alerts(second, settings, isFull)
     const reason = this.#reason(Math.max(need, inUse), settings, isOutage, alerts)
-    const figures = { need, ready: second.ready, requestsPerSecond: mean.arrived }
-    return { min, max, wanted: this.#wanted, ...figures, reason, alerts }
+    const metrics = { need, ready: second.ready, requestsPerSecond: mean.arrived }
+    return { min, max, wanted: this.#wanted, ...metrics, reason, alerts }
   }
 
   /** Returns the ready replicas that the rule builds on. It leaves out a surplus, which hosts can run for a moment. */

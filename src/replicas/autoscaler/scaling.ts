@@ -76,7 +76,7 @@ export class Scaling {
       )
   }
 
-  /** Reports a change of `demands`, except of their measured figures. @returns a function that ends the reports */
+  /** Reports a change of `demands`, except of their measured metrics. @returns a function that ends the reports */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }

@@ -5,8 +5,8 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import type {
   FailureList,
-  FigureHistory,
-  Figures,
+  MetricHistory,
+  TrafficMetrics,
   HostList,
   Range,
   ReportServer,
@@ -61,7 +61,7 @@ export class ScriptedAgent implements AsyncDisposable {
   readonly actions: string[] = []
   /** A frozen agent sends nothing. */
   isFrozen = false
-  /** These sentences say which requests are missing in the figures. */
+  /** These sentences say which requests are missing in the metrics. */
   notes: readonly string[] = []
   /** The code of a link is the role, and the key is the role, too. */
   readonly keys = new Set(['operator', 'viewer'])
@@ -137,8 +137,8 @@ export class ScriptedAgent implements AsyncDisposable {
       }
       case '/v1/traffic':
         return json({ seconds: this.#history(600, 1000), hour: this.#history(360, 10_000), totals: {} })
-      case '/v1/figures':
-        return json(this.#figures(query.get('range') as Range, query.get('pool')))
+      case '/v1/metric-history':
+        return json(this.#metrics(query.get('range') as Range, query.get('pool')))
       case '/v1/failures':
         return json(this.#failures(query.get('range') as Range, query.get('pool')))
       case '/v1/hosts':
@@ -174,7 +174,7 @@ export class ScriptedAgent implements AsyncDisposable {
     }
   }
 
-  #figures(range: Range, pool: string | null): FigureHistory {
+  #metrics(range: Range, pool: string | null): MetricHistory {
     const [count, stepMs] = STEPS[range]
     const coverage = this.#coverage(range)
     const { sinceMs = 0 } = this.#report.summary
@@ -226,7 +226,7 @@ function isErring({ note }: ReportServer): boolean {
 /** Each server that is ready gets a share. Requests wait if users are harmed, and none fails. */
 function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
-  const figures = (servers: readonly ReportServer[]): Figures => {
+  const metrics = (servers: readonly ReportServer[]): TrafficMetrics => {
     const rateOf = (some: readonly ReportServer[]) =>
       Math.round((rate * some.length) / (pools.length > 9 ? 20 : 1))
     const requests = rateOf(servers.filter(({ state }) => state === 'ready'))
@@ -239,12 +239,12 @@ function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample
     }
   }
   const all = pools.flatMap(({ servers }) => servers)
-  const total = figures(all)
+  const total = metrics(all)
   return {
     atMs,
     total: { ...total, waiting: summary.status === 'outage' && total.failed === 0 ? 893 : 0 },
-    pools: Object.fromEntries(pools.map(({ name, servers }) => [name, figures(servers)])),
-    servers: Object.fromEntries(all.map(server => [server.id, figures([server])])),
+    pools: Object.fromEntries(pools.map(({ name, servers }) => [name, metrics(servers)])),
+    servers: Object.fromEntries(all.map(server => [server.id, metrics([server])])),
     balancers: { 'lb-1': total.requests, 'lb-2': 0 },
   }
 }

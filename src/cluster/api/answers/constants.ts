@@ -34,7 +34,7 @@ export const DEPLOY_ENDS = [
   'agent-killed',
 ] as const
 
-/** The times for which a balancer has figures. Each ends now. */
+/** The times for which a balancer has metrics. Each ends now. */
 export const RANGES = ['10m', '1h', '24h', '7d'] as const
 
 /** The limits of the state that all hosts share. Agents with different limits would never agree. */

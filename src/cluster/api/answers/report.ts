@@ -4,7 +4,7 @@
  */
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text, texts } from './common.ts'
-import { AnswerTimes, MissingBalancer } from './figures.ts'
+import { AnswerTimes, MissingBalancer } from './metrics.ts'
 import { ScaleReport } from './scale.ts'
 import { SinkReport } from './sinks.ts'
 
@@ -115,7 +115,7 @@ export const ReportServer = z.object({
   isSlow: boolean
     .optional()
     .describe(
-      'True if it gets less traffic, because it is slow. Its figures then always have `answerMs`.',
+      'True if it gets less traffic, because it is slow. Its metrics then always have `answerMs`.',
     ),
   weight: integer
     .optional()
@@ -126,7 +126,7 @@ export const ReportServer = z.object({
     .describe('True if this node is cut off from its agent. The server itself may be well.'),
   unreachable: text
     .optional()
-    .describe('Why its agent cannot be asked for a restart, logs or figures. Absent: it can.'),
+    .describe('Why its agent cannot be asked for a restart, logs or metrics. Absent: it can.'),
 })
 export type ReportServer = Infer<typeof ReportServer>
 
@@ -246,10 +246,10 @@ export const HealthReport = z
         'The changes of the last hour, but at least the last five. The newest is first. At most 50.',
       ),
   })
-  .describe('All that the dashboard shows, except figures of traffic.')
+  .describe('All that the dashboard shows, except metrics of traffic.')
 export type HealthReport = Infer<typeof HealthReport>
 
-export const Figures = z.object({
+export const TrafficMetrics = z.object({
   requests: number.describe('All requests a second.'),
   failed: number.describe('Failed requests a second.'),
   waiting: number.describe('Number of requests that wait for a server.'),
@@ -262,33 +262,33 @@ export const Figures = z.object({
     'Of the last 10 s. With few requests, of a longer time. Absent without an answer in the last hour, and without an access log.',
   ),
 })
-export type Figures = Infer<typeof Figures>
+export type TrafficMetrics = Infer<typeof TrafficMetrics>
 
 export const TrafficSample = z
   .object({
     atMs: number,
-    total: Figures,
-    pools: z.record(text, Figures),
+    total: TrafficMetrics,
+    pools: z.record(text, TrafficMetrics),
     servers: z
-      .record(text, Figures)
+      .record(text, TrafficMetrics)
       .optional()
       .describe('By `id`. In large pools they are read less often. Absent: the last ones still hold.'),
     balancers: z
       .record(text, number)
       .describe('Requests a second of each balancer that is known, also of this one.'),
-    missing: z.array(MissingBalancer).optional().describe('Absent if the figures are complete.'),
+    missing: z.array(MissingBalancer).optional().describe('Absent if the metrics are complete.'),
   })
   .describe('The traffic of all balancers together.')
 export type TrafficSample = Infer<typeof TrafficSample>
 
-export const PastFigures = Figures.extend({ atMs: number })
+export const PastMetrics = TrafficMetrics.extend({ atMs: number })
 
 export const TrafficHistory = z
   .object({
-    seconds: z.array(PastFigures).describe('Each second of the last ten minutes.'),
-    hour: z.array(PastFigures).describe('Each ten seconds of the last hour.'),
+    seconds: z.array(PastMetrics).describe('Each second of the last ten minutes.'),
+    hour: z.array(PastMetrics).describe('Each ten seconds of the last hour.'),
   })
-  .describe('The oldest figures are first. Times without an agent or HAProxy are missing.')
+  .describe('The oldest metrics are first. Times without an agent or HAProxy are missing.')
 export type TrafficHistory = Infer<typeof TrafficHistory>
 
 export const ReportMoment = z.object({

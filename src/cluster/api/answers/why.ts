@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { LEVELS } from '../../../base/tools/index.ts'
 import { boolean, type Infer, number, text, texts } from './common.ts'
-import { FailureList } from './figures.ts'
+import { FailureList } from './metrics.ts'
 import { HistoryRecord } from './history.ts'
 
 export const AlertReport = z

@@ -27,7 +27,12 @@ export function followCharts(): void {
     const query = { range: range.value, pool, each: hasManySites.value && pool === undefined }
     charts.value = {}
     if (login.value === undefined || view !== undefined) return undefined
-    return poll('GET /v1/figures', query, RANGE_POLL_MS[query.range], fresh => (charts.value = fresh))
+    return poll(
+      'GET /v1/metric-history',
+      query,
+      RANGE_POLL_MS[query.range],
+      fresh => (charts.value = fresh),
+    )
   })
 }
 

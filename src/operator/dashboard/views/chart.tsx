@@ -1,6 +1,6 @@
 /** A chart with a scale. The pointer, a finger or the arrow keys choose a time, and all charts show it. */
 import { computed, signal } from '@preact/signals'
-import type { FigurePoint } from '../../../cluster/api/index.ts'
+import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, MINUTE_MS, past, place, range, report } from '../state.ts'
 import { clock, DAY_MS, moment } from '../words.ts'
 
@@ -146,8 +146,8 @@ function within(atMs: number): number {
 }
 
 /** Splits the points at each step without a value. */
-function runsIn(points: readonly FigurePoint[], line: Line, stepMs: number): FigurePoint[][] {
-  const runs: FigurePoint[][] = []
+function runsIn(points: readonly MetricPoint[], line: Line, stepMs: number): MetricPoint[][] {
+  const runs: MetricPoint[][] = []
   for (const point of points.filter(point => point[line] !== undefined)) {
     const run = runs.at(-1) ?? []
     if (point.atMs - (run.at(-1)?.atMs ?? -Infinity) < 1.5 * stepMs) run.push(point)
@@ -157,7 +157,7 @@ function runsIn(points: readonly FigurePoint[], line: Line, stepMs: number): Fig
 }
 
 /** Returns the times of which nothing is known. The newest two steps may only be late. */
-function gapsIn(points: readonly FigurePoint[], stepMs: number): (readonly [number, number])[] {
+function gapsIn(points: readonly MetricPoint[], stepMs: number): (readonly [number, number])[] {
   const { fromMs, untilMs } = span.value
   const starts = [...points.map(({ atMs }) => atMs), untilMs - 2 * stepMs]
   return starts

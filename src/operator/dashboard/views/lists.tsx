@@ -3,7 +3,7 @@ import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
-import { figuresOfPool, openSite, titleOf } from '../sites.ts'
+import { metricsOfPool, openSite, titleOf } from '../sites.ts'
 import { badClass, isFound, isLive, past, report, shownMinuteMs, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
 import { Action } from './action.tsx'
@@ -170,7 +170,7 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
 }
 
 function PoolCells({ pool }: { pool: string }) {
-  const { requests, failed } = figuresOfPool(pool) ?? {}
+  const { requests, failed } = metricsOfPool(pool) ?? {}
   return (
     <>
       {[requests, failed].map((value, index) => (

@@ -2,7 +2,7 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
-import { figuresOfPool, foundSites, openSite, sites } from '../sites.ts'
+import { metricsOfPool, foundSites, openSite, sites } from '../sites.ts'
 import {
   badClass,
   isDown,
@@ -16,7 +16,7 @@ import {
   traffic,
 } from '../state.ts'
 import { amount } from '../words.ts'
-import { figuresOf, Pool, Workers } from './pool.tsx'
+import { metricsOf, Pool, Workers } from './pool.tsx'
 
 /** The band of the busiest recent second has this width. It fits the balancer's box. */
 const BAND_PX = 50
@@ -102,7 +102,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
   const isOfOthers = openSite.value !== undefined && sites.value.length > 1
   const isMissing = sample.value?.missing?.some(other => other.name === name)
   const rate = isMissing
-    ? 'no figures'
+    ? 'no metrics'
     : requests !== undefined && !isOfOthers && (requests ? `${amount(requests)}/s` : 'no requests')
   const troubleClass = isDown || waiting > 0 ? badClass.value : problem === undefined ? '' : 'look'
   const held = report.value?.sharedAddresses?.filter(({ active }) => active.includes(name)) ?? []
@@ -127,8 +127,8 @@ function Bands({ places }: { places: Signal<Places | undefined> }) {
     requests = 0,
     failed = 0,
     waiting = 0,
-  } = (pool ? figuresOfPool(pool) : traffic.value?.total) ?? {}
-  const rates = rows.map(({ ids }) => figuresOf(ids) ?? { requests: 0, failed: 0 })
+  } = (pool ? metricsOfPool(pool) : traffic.value?.total) ?? {}
+  const rates = rows.map(({ ids }) => metricsOf(ids) ?? { requests: 0, failed: 0 })
   const sum = rates.reduce((total, rate) => total + rate.requests, 0)
   const earlier = minute.value.map(({ total, pools }) => (pool ? pools[pool] : total)?.requests ?? 0)
   const scale = BAND_PX / Math.max(10, sum, requests, ...earlier)

@@ -18,7 +18,7 @@ import {
 } from '../state.ts'
 import { Card, closeCard, openCard, openServer } from './card.tsx'
 import { Failures } from './failures.tsx'
-import { Figures } from './figures.tsx'
+import { Metrics } from './metrics.tsx'
 import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
@@ -61,7 +61,7 @@ function Body({ report }: { report: HealthReport }) {
   return (
     <>
       <FoundElsewhere />
-      {view === undefined && <Figures />}
+      {view === undefined && <Metrics />}
       <div class={`body ${openServer.value ? 'with-card' : ''} ${view ?? ''}`}>
         <div class="main">{main}</div>
         {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}

@@ -1,4 +1,4 @@
-import type { Figures, ReportServer, ScaleReport } from '../../../cluster/api/index.ts'
+import type { TrafficMetrics, ReportServer, ScaleReport } from '../../../cluster/api/index.ts'
 import { placesOf } from '../../../cluster/api/scale-text.ts'
 import { linkTo } from '../drivers/address.ts'
 import { foundIn, hasManySites, nameOf, openSite, type Site } from '../sites.ts'
@@ -72,17 +72,17 @@ function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport;
 }
 
 /** Adds up the traffic of servers. Undefined if none of them was measured. */
-export function figuresOf(ids: readonly string[]): Omit<Figures, 'waiting'> | undefined {
+export function metricsOf(ids: readonly string[]): Omit<TrafficMetrics, 'waiting'> | undefined {
   const all = ids.flatMap(id => traffic.value?.servers?.[id] ?? [])
   if (all.length <= 1) return all[0]
-  const sum = (part: (figures: Figures) => number) =>
-    all.reduce((total, figures) => total + part(figures), 0)
-  return { requests: sum(figures => figures.requests), failed: sum(figures => figures.failed) }
+  const sum = (part: (metrics: TrafficMetrics) => number) =>
+    all.reduce((total, metrics) => total + part(metrics), 0)
+  return { requests: sum(metrics => metrics.requests), failed: sum(metrics => metrics.failed) }
 }
 
 export function Row({ server }: { server: ReportServer }) {
   const { id, note, state, needsLook, isSlow, container, isBackup, weight } = server
-  const isFailing = (figuresOf([id])?.failed ?? 0) > 0
+  const isFailing = (metricsOf([id])?.failed ?? 0) > 0
   const facts = [container?.host, isBackup && 'backup', weight !== undefined && `weight ${weight}`]
   return (
     <button
@@ -142,8 +142,8 @@ function Numbers({
   isExpected?: boolean
 }) {
   if (isTroubleNew.value) return null
-  const figures = figuresOf(ids)
-  if (figures === undefined)
+  const metrics = metricsOf(ids)
+  if (metrics === undefined)
     return isExpected ? (
       <span class="numbers">
         <small>not measured</small>
@@ -151,13 +151,13 @@ function Numbers({
     ) : null
   return (
     <span class="numbers">
-      {figures.failed > 0 && <small class={badClass.value}>{amount(figures.failed)}/s fail</small>}
+      {metrics.failed > 0 && <small class={badClass.value}>{amount(metrics.failed)}/s fail</small>}
       <span>
-        {amount(figures.requests)}
+        {amount(metrics.requests)}
         <small>/s</small>
       </span>
-      <span class={isSlow ? 'look' : ''} title={figures.times ? 'Median answer time' : undefined}>
-        <Time ms={figures.times?.medianMs ?? figures.answerMs} />
+      <span class={isSlow ? 'look' : ''} title={metrics.times ? 'Median answer time' : undefined}>
+        <Time ms={metrics.times?.medianMs ?? metrics.answerMs} />
       </span>
     </span>
   )

@@ -4,7 +4,7 @@ import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatCount, shellQuote } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { useAnswer } from '../drivers/polling.ts'
-import { figuresOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
+import { metricsOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
 import { charts, isFound, isLive, MINUTE_MS, nowMs, past, place, range, search } from '../state.ts'
 import { amount, RANGE_NAMES } from '../words.ts'
 import { Action } from './action.tsx'
@@ -125,7 +125,7 @@ function Rows({ sites }: { sites: readonly Site[] }) {
 }
 
 function SiteRow({ site: { pool, level, state, isServing } }: { site: Site }) {
-  const { requests, times } = figuresOfPool(pool.name) ?? {}
+  const { requests, times } = metricsOfPool(pool.name) ?? {}
   const failed = past.value ? undefined : charts.value.answer?.pools?.[pool.name]?.failed
   const hasDots = isServing && pool.servers.length <= DOTS_MAX
   return (

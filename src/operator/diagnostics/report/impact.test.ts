@@ -75,7 +75,7 @@ function factsOf(second: Second, raised: readonly RaisedAlert[] = []): Facts {
   return { ...FACTS, searchTerm: undefined, servers, pools, members, ...second.facts, raised: all }
 }
 
-function poolReading({ requests = 100, failed = 0, waiting = 0, hangs = false, status }: Traffic) {
+function poolSampleOf({ requests = 100, failed = 0, waiting = 0, hangs = false, status }: Traffic) {
   const answers = waiting === 0 && !hangs ? requests : 0
   const failures =
     status === undefined
@@ -92,10 +92,13 @@ function balancer(name = 'lb-1') {
   const after = (seconds: number, second: Second = {}) => {
     for (let i = 0; i < seconds; i++) {
       atMs += 1_000
-      const pools = { web: poolReading(second), ...(second.blog && { blog: poolReading(second.blog) }) }
+      const pools = {
+        web: poolSampleOf(second),
+        ...(second.blog && { blog: poolSampleOf(second.blog) }),
+      }
       const visitors = { full: undefined, proxies: [], addressCount: second.addresses ?? 1 }
-      const reading = sampleOf(pools, { visitors })
-      tracker.addSecond(atMs, second.haproxy ?? reading, second.otherRate ?? 0)
+      const sample = sampleOf(pools, { visitors })
+      tracker.addSecond(atMs, second.haproxy ?? sample, second.otherRate ?? 0)
       const fallback = { pool: 'web', name: 'fallback', address: undefined, isUp: true }
       tracker.addBackups(
         atMs,
@@ -351,7 +354,7 @@ test('a link that is down proves that users cannot arrive', () => {
   expect(after(1)).toBe('ok: No request got through for 19 s. It is over.')
 })
 
-test('a HAProxy that is frozen is down, and one that is too busy for its figures is not', () => {
+test('a HAProxy that is frozen is down, and one that is too busy for its metrics is not', () => {
   const [frozen, busy] = [balancer(), balancer()]
   for (const { after } of [frozen, busy]) after(1)
   expect(frozen.after(24, { haproxy: 'halted' })).toBe(
@@ -359,7 +362,7 @@ test('a HAProxy that is frozen is down, and one that is too busy for its figures
   )
   expect(frozen.after(1)).toBe('ok: No request got through for 25 s. It is over.')
   expect(busy.after(24, { haproxy: 'silent' })).toBe(
-    'degraded: HAProxy on lb-1 tells no figures. Nothing is known of the users of lb-1.',
+    'degraded: HAProxy on lb-1 reports no metrics. Nothing is known of the users of lb-1.',
   )
 })
 

@@ -60,7 +60,7 @@ export interface Observed {
   readonly waitingPools: readonly string[]
   /** Other balancers that should tell their view, and do not. */
   readonly unheard: readonly string[]
-  /** Requests that have failed since the last reading. */
+  /** Requests that have failed since the last sample. */
   readonly newFailures: number
 }
 
@@ -73,9 +73,9 @@ interface Candidate {
   readonly outcome?: PoolOutcome | undefined
 }
 
-const UNCOUNTED = 'The figures do not count the visits that browsers refuse.'
-/** After this many readings without an answer, nothing is known of the requests. */
-const MISSED_READINGS_MAX = 3
+const UNCOUNTED = 'The metrics do not count the visits that browsers refuse.'
+/** After this many samples without an answer, nothing is known of the requests. */
+const MISSED_SAMPLES_MAX = 3
 /** A balancer is only the backup of a shared address if it has got no request at another address for this long. */
 const OWN_REQUESTS_MS = 60_000
 
@@ -86,8 +86,8 @@ export class ImpactTracker {
   readonly #incidents = new Incidents()
   /** Defined from the end of HAProxy until it answers again. `isJudged`: `judge` has seen it. */
   #down: { readonly sinceMs: number; untilMs?: number; isJudged?: boolean } | undefined
-  #missedReadings = 0
-  #readingAtMs: number | undefined
+  #missedSamples = 0
+  #sampleAtMs: number | undefined
   /** True while other balancers hold all shared addresses. */
   #holdsNothing = false
   #ownRequestAtMs = Number.NEGATIVE_INFINITY
@@ -109,7 +109,7 @@ export class ImpactTracker {
 
   /** False if a question to HAProxy would only wait for its timeout. */
   get isReadable(): boolean {
-    return !this.isDown && this.#missedReadings === 0
+    return !this.isDown && this.#missedSamples === 0
   }
 
   /** The alert that the last result of `judge` is about, if it still holds. */
@@ -123,22 +123,22 @@ export class ImpactTracker {
 
   /**
    * Call this each second.
-   * @param reading `halted`: HAProxy has not answered, and its process is gone or frozen. `silent`: its process runs
+   * @param sample `halted`: HAProxy has not answered, and its process is gone or frozen. `silent`: its process runs
    * @param otherRate requests a second on other balancers
    * @returns true if this second can change the summary
    */
-  addSecond(atMs: number, reading: Sample | 'halted' | 'silent', otherRate: number): boolean {
-    const isRead = typeof reading !== 'string'
-    const wasMissing = this.#missedReadings >= MISSED_READINGS_MAX
-    this.#missedReadings = isRead ? 0 : this.#missedReadings + 1
-    const hasChanged = this.traffic.add(atMs, isRead ? reading : undefined, otherRate)
-    if (reading === 'halted' && this.#missedReadings >= MISSED_READINGS_MAX - 1)
-      this.haproxyEnded(this.#readingAtMs ?? atMs)
+  addSecond(atMs: number, sample: Sample | 'halted' | 'silent', otherRate: number): boolean {
+    const isRead = typeof sample !== 'string'
+    const wasMissing = this.#missedSamples >= MISSED_SAMPLES_MAX
+    this.#missedSamples = isRead ? 0 : this.#missedSamples + 1
+    const hasChanged = this.traffic.add(atMs, isRead ? sample : undefined, otherRate)
+    if (sample === 'halted' && this.#missedSamples >= MISSED_SAMPLES_MAX - 1)
+      this.haproxyEnded(this.#sampleAtMs ?? atMs)
     if (!isRead) return true
-    this.#readingAtMs = atMs
+    this.#sampleAtMs = atMs
     if (this.#down !== undefined) this.#down.untilMs ??= atMs
-    if (this.#holdsNothing && rateOf(reading) > 0) this.#ownRequestAtMs = atMs
-    return this.#count(atMs, reading) || hasChanged || wasMissing || this.#down !== undefined
+    if (this.#holdsNothing && rateOf(sample) > 0) this.#ownRequestAtMs = atMs
+    return this.#count(atMs, sample) || hasChanged || wasMissing || this.#down !== undefined
   }
 
   /** Call this after each sample. @returns true if that can change the report */
@@ -218,10 +218,10 @@ export class ImpactTracker {
     )
   }
 
-  /** The readings know better than the facts whether HAProxy works. */
+  /** The samples know better than the facts whether HAProxy works. */
   #withHaproxy({ facts, alerts }: Observed): readonly Alert[] {
     const isGone = this.isDown || (this.#down !== undefined && !this.#down.isJudged)
-    if (!isGone && this.#missedReadings < MISSED_READINGS_MAX) return alerts
+    if (!isGone && this.#missedSamples < MISSED_SAMPLES_MAX) return alerts
     return [
       makeAlert(isGone ? 'haproxy-halted' : 'haproxy-busy', { facts, name: facts.node }),
       ...alerts,
@@ -273,7 +273,7 @@ export class ImpactTracker {
     return candidates
   }
 
-  /** HAProxy was down until the reading that it has answered. */
+  /** HAProxy was down until the sample that it has answered. */
   #endOfDown(untilMs: number): void {
     const incident = this.#incidents.all().findLast(({ cause }) => cause?.code === 'haproxy-halted')
     const isUnbroken = incident !== undefined && incident.sinceMs >= (this.#down?.sinceMs ?? 0)

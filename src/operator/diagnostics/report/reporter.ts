@@ -214,7 +214,7 @@ export class Reporter {
   /** Calls `listener` at once with `report`, then with each event. @returns a function that ends this */
   watch(listener: (event: ReportEvent) => void): () => void {
     const sample = this.#sample()
-    // The other balancers may not have been asked for long. Then their figures follow in a moment.
+    // The other balancers may not have been asked for long. Then their metrics follow in a moment.
     listener({
       event: 'report',
       data: { ...this.#now(), traffic: sample?.missing ? undefined : sample },
@@ -373,7 +373,7 @@ export class Reporter {
     const { balancing } = this.#deps
     const facts = await this.#collectFacts()
     const alerts = alertsOf(facts)
-    // Count failures now. Otherwise the summary could say "not affected" until the next reading.
+    // Count failures now. Otherwise the summary could say "not affected" until the next sample.
     const mayHaveFailures = alerts.some(({ level }) => level === 'error') && this.#tracker.isReadable
     const newFailures = mayHaveFailures
       ? await balancing.metrics.countNewFailures().catch(ignoreHaproxyError)

@@ -1,10 +1,10 @@
 import * as z from 'zod'
 import {
   type FailureList,
-  type FigureHistory,
-  type Figures,
+  type MetricHistory,
+  type TrafficMetrics,
   NotFoundError,
-  type PeerFigures,
+  type PeerMetrics,
   type ReportPool,
   type TrafficSample,
 } from '../../../cluster/api/index.ts'
@@ -22,14 +22,14 @@ import {
   type Sample,
   type Series,
 } from '../../../balancer/metrics/index.ts'
-import { askBalancer, type AskDeps, askForFigures, otherBalancersOf } from '../traffic/ask-balancers.ts'
+import { askBalancer, type AskDeps, askForMetrics, otherBalancersOf } from '../traffic/ask-balancers.ts'
 import { type Absence, absenceText } from '../traffic/sentences.ts'
-import { type AllFigures, failuresOf, historyOf } from '../traffic/site-figures.ts'
+import { type AllMetrics, failuresOf, historyOf } from '../traffic/ring-metrics.ts'
 import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
 import {
-  type FigureQuery,
-  type OwnFigures,
-  ownFiguresJson,
+  type MetricQuery,
+  type OwnMetrics,
+  ownMetricsJson,
   type TrafficStore,
 } from '../traffic/traffic-store.ts'
 import { Timeline } from './timeline.ts'
@@ -46,7 +46,7 @@ const SERVERS_MAX = 20_000
 const rate = z.number().min(0).max(1e12)
 
 /** One second of a pool or server. */
-interface Part extends Omit<Figures, 'times'> {
+interface Part extends Omit<TrafficMetrics, 'times'> {
   /** The times of the newest answers, and the length of the time in which they came. */
   readonly window?: { readonly times: Histogram; readonly windowMs: number } | undefined
 }
@@ -92,7 +92,7 @@ export class SiteTraffic {
   readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
   readonly #asking = new Map<string, Promise<void>>()
   /** Undefined while HAProxy does not answer. */
-  #reading: Sample | undefined
+  #sample: Sample | undefined
   #pools: readonly ReportPool[] = []
   #hasLog = true
   #keptAtMs = 0
@@ -102,16 +102,16 @@ export class SiteTraffic {
   }
 
   /** Call this each second. @param pools give the servers their ids */
-  add(reading: Sample | undefined, pools: readonly ReportPool[]): void {
-    this.#reading = reading
+  add(sample: Sample | undefined, pools: readonly ReportPool[]): void {
+    this.#sample = sample
     this.#pools = pools
-    if (reading === undefined) return
-    const atMs = reading.wallMs
-    this.#hasLog = reading.timed !== undefined
-    this.#deps.store.add(slotOf(reading))
+    if (sample === undefined) return
+    const atMs = sample.wallMs
+    this.#hasLog = sample.timed !== undefined
+    this.#deps.store.add(slotOf(sample))
     if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
     this.#keptAtMs = atMs
-    const json = JSON.stringify(ownTrafficJson(this.#own(reading, true)))
+    const json = JSON.stringify(ownTrafficJson(this.#own(sample, true)))
     this.#past.add(atMs, { atMs, json }, json.length)
   }
 
@@ -143,7 +143,7 @@ export class SiteTraffic {
       const isNew = heard !== undefined && clock.nowMs() - heard.atMs < ANSWER_VALID_MS
       return [name, absence ?? (isNew ? heard.answer : 'silent')] as const
     })
-    const own = this.#reading === undefined ? 'unmeasured' : this.#own(this.#reading, withServers)
+    const own = this.#sample === undefined ? 'unmeasured' : this.#own(this.#sample, withServers)
     const sample = this.#sampleOf(Math.round(clock.wallMs()), own, others)
     return {
       ...sample,
@@ -178,38 +178,38 @@ export class SiteTraffic {
   }: {
     ago?: number | undefined
     servers?: boolean | undefined
-  }): PeerFigures {
+  }): PeerMetrics {
     const answer =
       ago === undefined
-        ? this.#reading && ownTrafficJson(this.#own(this.#reading, servers === true))
+        ? this.#sample && ownTrafficJson(this.#own(this.#sample, servers === true))
         : this.#keptAt(this.#deps.clock.wallMs() - ago)
     if (answer === undefined) throw new NotFoundError('nothing was measured then')
-    return answer as PeerFigures
+    return answer as PeerMetrics
   }
 
-  /** Answers `GET /v1/own-figures`. */
-  async ownFigures(query: FigureQuery): Promise<PeerFigures> {
-    return ownFiguresJson(await this.#ownFigures(query))
+  /** Answers `GET /v1/own-metrics`. */
+  async ownMetrics(query: MetricQuery): Promise<PeerMetrics> {
+    return ownMetricsJson(await this.#ownMetrics(query))
   }
 
   /** Asks all balancers, also this one. */
-  figures(query: FigureQuery): Promise<AllFigures> {
-    return askForFigures(this.#deps, query, this.#ownFigures(query))
+  metrics(query: MetricQuery): Promise<AllMetrics> {
+    return askForMetrics(this.#deps, query, this.#ownMetrics(query))
   }
 
-  async history(query: FigureQuery): Promise<FigureHistory> {
-    return historyOf(await this.figures(query))
+  async history(query: MetricQuery): Promise<MetricHistory> {
+    return historyOf(await this.metrics(query))
   }
 
-  async failures(query: FigureQuery): Promise<FailureList> {
-    return failuresOf(await this.figures(query))
+  async failures(query: MetricQuery): Promise<FailureList> {
+    return failuresOf(await this.metrics(query))
   }
 
-  async #ownFigures(query: FigureQuery): Promise<OwnFigures> {
-    const figures = await this.#deps.store.figures(query)
-    if (this.#hasLog) return figures
+  async #ownMetrics(query: MetricQuery): Promise<OwnMetrics> {
+    const metrics = await this.#deps.store.metrics(query)
+    if (this.#hasLog) return metrics
     const lack = this.#deps.wantsAccessLog() ? 'log-unknown' : 'log-off'
-    return { ...figures, lacks: [...figures.lacks, lack] }
+    return { ...metrics, lacks: [...metrics.lacks, lack] }
   }
 
   async #askOne(name: string, withServers: boolean): Promise<void> {
@@ -226,7 +226,7 @@ export class SiteTraffic {
   #own({ pools }: Sample, withServers: boolean): OwnTraffic {
     const { clock, metrics } = this.#deps
     const partOf = (series: Series | undefined): Part => ({
-      ...(series?.figures ?? NO_TRAFFIC),
+      ...(series?.metrics ?? NO_TRAFFIC),
       window: series?.recentTimes(clock.nowMs()),
     })
     const parts = [...pools.keys()].map(pool => [pool, partOf(metrics.ofPool(pool))] as const)
@@ -305,7 +305,7 @@ function ownTrafficJson({ pools, servers }: OwnTraffic) {
 }
 
 /** @param parts one of each balancer */
-function sumParts(parts: readonly Part[]): Figures {
+function sumParts(parts: readonly Part[]): TrafficMetrics {
   const rounded = (rate: number) => Math.round(rate * 10) / 10
   // A slow server has a mean although it may have no request now.
   const means = parts.flatMap(({ answerMs, requests }) =>
@@ -326,9 +326,9 @@ function sumParts(parts: readonly Part[]): Figures {
 
 function slotOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Slot {
   const answersOf = groupBy(timed, ({ pool }) => pool)
-  const tallies = [...pools].flatMap(([pool, reading]) => {
-    const { requests, failed, failures } = reading
-    const waiting = reading.waiting + reading.queued
+  const tallies = [...pools].flatMap(([pool, sample]) => {
+    const { requests, failed, failures } = sample
+    const waiting = sample.waiting + sample.queued
     const counts = (answersOf.get(pool) ?? []).map(({ bucket, weight }) => [bucket, weight] as const)
     const slow = mergeSlowPaths(
       (answersOf.get(pool) ?? []).flatMap(({ slow, ms, weight }) =>

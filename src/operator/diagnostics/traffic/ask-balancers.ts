@@ -1,4 +1,4 @@
-/** Asks other balancers for their figures. Their answers can be anything. */
+/** Asks other balancers for their metrics. Their answers can be anything. */
 import * as z from 'zod'
 import {
   InvalidAnswerError,
@@ -11,8 +11,8 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 import type { Engine } from '../../../gossip/serf/index.ts'
 import { type Absence, absenceText } from './sentences.ts'
-import type { AllFigures } from './site-figures.ts'
-import { type FigureQuery, OwnFigures } from './traffic-store.ts'
+import type { AllMetrics } from './ring-metrics.ts'
+import { type MetricQuery, OwnMetrics } from './traffic-store.ts'
 
 export interface AskDeps {
   readonly clock: Clock
@@ -31,10 +31,10 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => {
     const ofRing = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
-    return { name, absence: ofRing ?? (peers.canAsk('GET /v1/own-figures') ? undefined : 'no-key') }
+    return { name, absence: ofRing ?? (peers.canAsk('GET /v1/own-metrics') ? undefined : 'no-key') }
   })
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
-  // One that lives is always named, so that the figures do not look complete without it.
+  // One that lives is always named, so that the metrics do not look complete without it.
   return listed
     .sort((a, b) => rankOf(a) - rankOf(b))
     .flatMap((balancer, index) => {
@@ -45,7 +45,7 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
 
 /** Never throws. */
 export async function askBalancer<
-  E extends 'GET /v1/own-traffic' | 'GET /v1/own-figures',
+  E extends 'GET /v1/own-traffic' | 'GET /v1/own-metrics',
   T extends object,
 >(
   { peers }: AskDeps,
@@ -63,18 +63,18 @@ export async function askBalancer<
   }
 }
 
-/** Never throws. @param own the figures of this node, if it is a balancer */
-export async function askForFigures(
+/** Never throws. @param own the metrics of this node, if it is a balancer */
+export async function askForMetrics(
   deps: AskDeps,
-  query: FigureQuery,
-  own?: Promise<OwnFigures>,
-): Promise<AllFigures> {
+  query: MetricQuery,
+  own?: Promise<OwnMetrics>,
+): Promise<AllMetrics> {
   const untilMs = Math.round(deps.clock.wallMs())
   const asked = otherBalancersOf(deps).map(
     ({ name, absence }) =>
-      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-figures', query, OwnFigures)] as const,
+      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-metrics', query, OwnMetrics)] as const,
   )
-  const answers = new Map<string, OwnFigures>(own && [[deps.serf.local().name, await own]])
+  const answers = new Map<string, OwnMetrics>(own && [[deps.serf.local().name, await own]])
   const missing: MissingBalancer[] = []
   for (const [name, pending] of asked) {
     const answer = await pending

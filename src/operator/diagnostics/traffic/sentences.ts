@@ -1,4 +1,4 @@
-/** Says what the figures of traffic lack. */
+/** Says what the metrics of traffic lack. */
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
 const ABSENCES = {
@@ -6,27 +6,27 @@ const ABSENCES = {
   silent: 'does not answer',
   left: 'has left the ring',
   'no-key': 'cannot be asked without a ring key (cluster.encrypt)',
-  invalid: 'has sent figures that cannot be read',
-  unmeasured: 'has no figures from its HAProxy',
+  invalid: 'has sent metrics that cannot be read',
+  unmeasured: 'has no metrics from its HAProxy',
 } as const
 
-/** The reason why the traffic of a balancer is not in the figures. */
+/** The reason why the traffic of a balancer is not in the metrics. */
 export type Absence = keyof typeof ABSENCES
 
 export function absenceText(absence: Absence): string {
   return ABSENCES[absence]
 }
 
-/** Something that the figures of some balancers lack. */
-export type FigureLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
+/** Something that the metrics of some balancers lack. */
+export type MetricsLack = 'log-off' | 'log-unknown' | 'sampled' | 'unsaved'
 
-export function lackText(lack: FigureLack, balancers: readonly string[]): string {
+export function lackText(lack: MetricsLack, balancers: readonly string[]): string {
   const names = joinNames(balancers)
   return {
     'log-off': `There are no answer times and no paths from ${names}, because balancer.access_log is false.`,
     'log-unknown': `There are no answer times and no paths from ${names}, because the template does not write Muster's access log. docs/logs.md has the lines for it.`,
     sampled: `Answer times and paths on ${names} come from a sample, because the agent could not read all of the access log. The numbers of all requests and of all failures are exact.`,
-    unsaved: `The figures cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
+    unsaved: `The metrics cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
   }[lack]
 }
 

@@ -27,7 +27,7 @@ export interface Tally {
 }
 
 export interface Slot {
-  /** The wall clock time of its first reading. */
+  /** The wall clock time of its first sample. */
   readonly atMs: number
   /** The time in which requests were counted. Less than the step if the agent did not run all the time. */
   measuredMs: number

@@ -29,15 +29,15 @@ export const STEPS = {
 
 /** Each has its own files. The first has the finest steps. */
 const KEPT_RANGES = ['1h', '24h', '7d'] as const
-/** Enough for about 150 busy pools. With more, the oldest figures go early. There are six files. */
+/** Enough for about 150 busy pools. With more, the oldest metrics go early. There are six files. */
 const FILE_BYTES_MAX = 8 * 2 ** 20
 const SLOTS_MAX = 400
 
-/** The figures of one balancer for one question. */
-export const OwnFigures = z.object({
+/** The metrics of one balancer for one question. */
+export const OwnMetrics = z.object({
   /** The time of the answer, by that balancer's clock. */
   untilMs: count,
-  /** The time of its oldest figures. Before it, nothing is missing: the balancer may be new. */
+  /** The time of its oldest metrics. Before it, nothing is missing: the balancer may be new. */
   sinceMs: count.optional(),
   /** One slot for each step, with only the pool of the question, and without failures. */
   steps: z.array(SlotJson).max(SLOTS_MAX),
@@ -47,10 +47,10 @@ export const OwnFigures = z.object({
   whole: SlotJson,
   lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
 })
-export type OwnFigures = z.output<typeof OwnFigures>
+export type OwnMetrics = z.output<typeof OwnMetrics>
 
-/** Writes figures so that the schema `OwnFigures` can read them. */
-export function ownFiguresJson({ steps, shortSteps, whole, ...rest }: OwnFigures) {
+/** Writes metrics so that the schema `OwnMetrics` can read them. */
+export function ownMetricsJson({ steps, shortSteps, whole, ...rest }: OwnMetrics) {
   return {
     ...rest,
     steps: steps.map(slotJson),
@@ -59,7 +59,7 @@ export function ownFiguresJson({ steps, shortSteps, whole, ...rest }: OwnFigures
   }
 }
 
-export interface FigureQuery {
+export interface MetricQuery {
   readonly range: Range
   /** Default: all. */
   readonly pool?: string | undefined
@@ -110,13 +110,13 @@ export class TrafficStore implements AsyncDisposable {
     }
   }
 
-  /** @param slot one reading */
+  /** @param slot one sample */
   add(slot: Slot): void {
     for (const tier of this.#tiers) this.#addTo(tier, slot)
   }
 
   /** Never throws. What cannot be read is a gap. */
-  async figures({ range, pool = ALL, each = false }: FigureQuery): Promise<OwnFigures> {
+  async metrics({ range, pool = ALL, each = false }: MetricQuery): Promise<OwnMetrics> {
     const { rangeMs, stepMs, shortStepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())
@@ -136,7 +136,7 @@ export class TrafficStore implements AsyncDisposable {
       )
       if (each) addSlot(slotFor(shortSteps, atMs, shortStepMs), slot, countsOf)
     }
-    const open = tier.open && lineOf(tier.open) // now, because it may be written during the reading
+    const open = tier.open && lineOf(tier.open) // now, because it may be written while the files are read
     await this.#read(tier, take)
     if (open !== undefined) take(open)
     return {
@@ -178,7 +178,7 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   #warn(verb: 'read' | 'save', failure: unknown): void {
-    const text = `cannot ${verb} the figures of traffic, so charts have a gap; requests are not affected`
+    const text = `cannot ${verb} the metrics of traffic, so charts have a gap; requests are not affected`
     this.#deps.log.warn({ reason: messageOf(failure) }, text)
   }
 }

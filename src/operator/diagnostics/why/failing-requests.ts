@@ -1,7 +1,7 @@
 import type { FailureList } from '../../../cluster/api/index.ts'
 import { sumOf } from '../../../base/tools/index.ts'
 import type { Facts } from '../alerts/facts.ts'
-import { type AllFigures, failuresOf } from '../traffic/site-figures.ts'
+import { type AllMetrics, failuresOf } from '../traffic/ring-metrics.ts'
 
 const POOLS_MAX = 4
 
@@ -9,7 +9,7 @@ const POOLS_MAX = 4
  * Picks the failed and the slow requests that concern a question: all of a site or pool, or those of one server.
  * @returns one list for each pool with such requests
  */
-export function failingRequests(all: AllFigures, facts: Facts): FailureList[] {
+export function failingRequests(all: AllMetrics, facts: Facts): FailureList[] {
   const { searchTerm = '', servers, titles, routes = [] } = facts
   const titled = [...(titles ?? [])].flatMap(([pool, title]) => (title === searchTerm ? pool : []))
   const wholePools = new Set([searchTerm, ...titled, ...routes.map(({ pool }) => pool)])

@@ -12,7 +12,7 @@ import type { Facts } from '../alerts/facts.ts'
 import { type Alert, codeOf, fromRaised, makeAlert, sentenceOf } from '../alerts/alert.ts'
 import { alertsOf, missingServers } from '../alerts/alerts.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
-import type { AllFigures } from '../traffic/site-figures.ts'
+import type { AllMetrics } from '../traffic/ring-metrics.ts'
 import { collectFacts } from './collect.ts'
 import { evidenceOf } from './evidence.ts'
 import { scaleReport } from './scale.ts'
@@ -25,15 +25,15 @@ const CHANGES_PER_RECORD_MAX = 4
 const FURTHER_ALERTS_MAX = 32
 
 /**
- * @param askForFigures asks all balancers for their last minutes
+ * @param askForMetrics asks all balancers for their last minutes
  * @throws NotFoundError if the ring, HAProxy, this host and the event log all lack the name
  */
 export async function whyReport(
   sources: Sources,
   searchTerm: string | undefined,
-  askForFigures?: () => Promise<AllFigures>,
+  askForMetrics?: () => Promise<AllMetrics>,
 ): Promise<WhyReport> {
-  const [facts, figures] = await Promise.all([collectFacts(sources, searchTerm), askForFigures?.()])
+  const [facts, metrics] = await Promise.all([collectFacts(sources, searchTerm), askForMetrics?.()])
   const alerts = withCertificate(alertsOf(facts), facts, sources)
   const answer = alerts[0] ?? goneAlert(facts)
   if (answer === undefined) throw new NotFoundError(notFoundMessage(sources, searchTerm ?? ''))
@@ -42,7 +42,7 @@ export async function whyReport(
     node: facts.node,
     answer: alertReport(answer, sources),
     also: alerts.slice(1, 1 + FURTHER_ALERTS_MAX).map(alert => alertReport(alert, sources)),
-    failures: figures && (await import('./failing-requests.ts')).failingRequests(figures, facts),
+    failures: metrics && (await import('./failing-requests.ts')).failingRequests(metrics, facts),
     evidence: evidenceOf(facts),
     records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
     silent: facts.silent,

@@ -39,8 +39,8 @@ const OF_NODE = typesOf<Named>('host')({
   'haproxy-busy': {
     level: 'error',
     impact: 'unsure',
-    sentence: ({ name }) => say`HAProxy on ${name} runs, but does not tell its figures in time`,
-    title: { prefix: 'HAProxy on', present: 'tells no figures', past: 'told no figures' },
+    sentence: ({ name }) => say`HAProxy on ${name} runs, but does not report its metrics in time`,
+    title: { prefix: 'HAProxy on', present: 'reports no metrics', past: 'reported no metrics' },
     cause: () => 'Its process runs, and may answer all requests. The host may be overloaded',
     advice: askHaproxy,
   },

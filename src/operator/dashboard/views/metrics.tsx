@@ -1,11 +1,11 @@
-/** The four figures of all sites, or of the open one, each with its chart. */
+/** The four metrics of all sites, or of the open one, each with its chart. */
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { rateBefore } from '../rate-before.ts'
-import { figuresOfPool, hasManySites, openSite } from '../sites.ts'
+import { metricsOfPool, hasManySites, openSite } from '../sites.ts'
 import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type Line, pointed } from './chart.tsx'
@@ -14,10 +14,10 @@ import { Mark } from './mark.tsx'
 const rate = (value: number): [string, string] => [amount(value), '/s']
 const count = (value: number): [string, string] => [amount(value), '']
 
-/** Shows the figures of the traffic. While somebody points at a chart, they are those of that time. */
-export function Figures() {
+/** Shows the metrics of the traffic. While somebody points at a chart, they are those of that time. */
+export function Metrics() {
   const site = openSite.value
-  const now = site ? figuresOfPool(site.pool.name) : traffic.value?.total
+  const now = site ? metricsOfPool(site.pool.name) : traffic.value?.total
   const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
   const { medianMs, p95Ms } = shown ?? {}
   const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.answerMs
@@ -30,14 +30,14 @@ export function Figures() {
   return (
     <section class={isTall ? 'traffic tall' : 'traffic'} aria-label="Traffic">
       <Heading />
-      <div class="figures">
-        <Figure title="Requests" lines={['requests']} value={shown?.requests} parts={rate}>
+      <div class="metrics">
+        <Metric title="Requests" lines={['requests']} value={shown?.requests} parts={rate}>
           {usualText()}
-        </Figure>
-        <Figure title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isTrouble>
+        </Metric>
+        <Metric title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isTrouble>
           {failedText()}
-        </Figure>
-        <Figure
+        </Metric>
+        <Metric
           title={meanMs === undefined ? 'Answer time, median' : 'Answer time, mean'}
           lines={['medianMs', 'p95Ms']}
           value={medianMs ?? meanMs}
@@ -46,8 +46,8 @@ export function Figures() {
         >
           {slowest ??
             (now === undefined ? 'not measured' : meanMs === undefined && 'no answer was timed')}
-        </Figure>
-        <Figure
+        </Metric>
+        <Metric
           title="Waiting for a server"
           lines={['waiting']}
           value={shown?.waiting}
@@ -55,13 +55,13 @@ export function Figures() {
           isTrouble
         >
           {waitingText()}
-        </Figure>
+        </Metric>
       </div>
     </section>
   )
 }
 
-/** Says whose figures these are, and what they lack. */
+/** Says whose metrics these are, and what they lack. */
 function Heading() {
   const site = openSite.value
   const { balancers = [] } = report.value ?? {}
@@ -94,7 +94,7 @@ function Heading() {
             aria-expanded={showsNotes.value}
             onClick={() => (showsNotes.value = !showsNotes.value)}
           >
-            These figures are not complete
+            These metrics are not complete
           </button>
         )}
       </small>
@@ -115,7 +115,7 @@ function Heading() {
   )
 }
 
-interface FigureProps {
+interface MetricProps {
   readonly title: string
   readonly lines: readonly Line[]
   readonly value: number | undefined
@@ -127,7 +127,7 @@ interface FigureProps {
   readonly children: ComponentChildren
 }
 
-function Figure({ title, lines, value, parts, isTrouble, more, children }: FigureProps) {
+function Metric({ title, lines, value, parts, isTrouble, more, children }: MetricProps) {
   const [number, unit] = value === undefined ? ['–', ''] : parts(value)
   const { time, point } = pointed.value ?? {}
   const then = [time, point ? point.isPartial && 'partly known' : 'not known', more]

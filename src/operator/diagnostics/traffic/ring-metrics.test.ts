@@ -6,17 +6,17 @@ import type { Range } from '../../../cluster/api/index.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
 import type { Failure, SlowPath } from '../../../balancer/metrics/index.ts'
 import { bucketOf } from '../../../balancer/metrics/histogram.ts'
-import { failuresOf, historyOf } from './site-figures.ts'
+import { failuresOf, historyOf } from './ring-metrics.ts'
 import { ALL } from './slot.ts'
-import { OwnFigures, ownFiguresJson, TrafficStore } from './traffic-store.ts'
+import { OwnMetrics, ownMetricsJson, TrafficStore } from './traffic-store.ts'
 
 const MINUTE_MS = 60_000
 const DAY_MS = 1_440 * MINUTE_MS
 const MIDNIGHT_MS = Date.UTC(2027, 0, 4)
 
-/** A balancer whose clock moves with its readings. */
+/** A balancer whose clock moves with its samples. */
 class Counter {
-  readonly directory = mkdtempSync(join(tmpdir(), 'figures-'))
+  readonly directory = mkdtempSync(join(tmpdir(), 'metrics-'))
   wallMs: number
   store = this.#newStore()
 
@@ -50,7 +50,7 @@ class Counter {
 
   /** Forgets all that is only in memory. */
   async kill(forMs: number): Promise<void> {
-    for (const range of ['1h', '24h', '7d'] as const) await this.store.figures({ range }) // waits for the disk
+    for (const range of ['1h', '24h', '7d'] as const) await this.store.metrics({ range }) // waits for the disk
     this.wallMs += forMs
     this.store = this.#newStore()
     await this.store.load()
@@ -67,8 +67,8 @@ async function allOf(range: Range, ...counters: Counter[]) {
   const query = { range, pool: 'web', each: true }
   const answers = new Map()
   for (const [index, { store }] of counters.entries()) {
-    const json = JSON.stringify(ownFiguresJson(await store.figures(query)))
-    answers.set(`lb-${index + 1}`, OwnFigures.parse(JSON.parse(json)))
+    const json = JSON.stringify(ownMetricsJson(await store.metrics(query)))
+    answers.set(`lb-${index + 1}`, OwnMetrics.parse(JSON.parse(json)))
   }
   return { query, untilMs: counters[0]?.wallMs ?? 0, answers, missing: [] }
 }
@@ -158,7 +158,7 @@ test('a flood of paths hides neither the frequent path, nor any status or server
   expect({ failed, others }).toEqual({ failed: 30 * 102, others: 0 })
 })
 
-test('a disk that takes no figures is named', async () => {
+test('a disk that takes no metrics is named', async () => {
   const counter = new Counter()
   rmSync(counter.directory, { recursive: true })
   writeFileSync(counter.directory, '')
@@ -168,9 +168,9 @@ test('a disk that takes no figures is named', async () => {
   ])
 })
 
-test('figures from a member are refused if they have a wrong form, or control characters', () => {
+test('metrics from a member are refused if they have a wrong form, or control characters', () => {
   const accepts = (tally: unknown[]) =>
-    OwnFigures.safeParse({
+    OwnMetrics.safeParse({
       untilMs: 1,
       steps: [],
       shortSteps: [],

@@ -10,7 +10,7 @@ export type Range = (typeof RANGES)[number]
 
 export const MissingBalancer = z
   .object({ name: text, why: text.describe('A few words, such as `does not answer`.') })
-  .describe('A balancer whose traffic is not in the figures.')
+  .describe('A balancer whose traffic is not in the metrics.')
 export type MissingBalancer = Infer<typeof MissingBalancer>
 
 export const AnswerTimes = z
@@ -27,7 +27,7 @@ export const AnswerTimes = z
   )
 export type AnswerTimes = Infer<typeof AnswerTimes>
 
-export const FigurePoint = z.object({
+export const MetricPoint = z.object({
   atMs: number.describe('The start of its step.'),
   requests: number.describe('All requests a second.'),
   failed: number.describe('Failed requests a second.'),
@@ -38,12 +38,12 @@ export const FigurePoint = z.object({
     .optional()
     .describe('True if a balancer has measured nothing during a part of the step.'),
 })
-export type FigurePoint = Infer<typeof FigurePoint>
+export type MetricPoint = Infer<typeof MetricPoint>
 
-export const FigureSeries = z.object({
+export const MetricSeries = z.object({
   stepMs: number,
   points: z
-    .array(FigurePoint)
+    .array(MetricPoint)
     .describe(
       'The oldest is first. A step of which nothing is known has no point: it is a gap, not 0.',
     ),
@@ -51,7 +51,7 @@ export const FigureSeries = z.object({
   failed: integer.describe('The number of those that have failed.'),
   times: AnswerTimes.optional().describe('Of the whole range.'),
 })
-export type FigureSeries = Infer<typeof FigureSeries>
+export type MetricSeries = Infer<typeof MetricSeries>
 
 const coverage = {
   range: z.enum(RANGES),
@@ -63,15 +63,15 @@ const coverage = {
   ),
 }
 
-export const FigureHistory = z.object({
+export const MetricHistory = z.object({
   ...coverage,
-  series: FigureSeries.describe('Steps: 10 s for `10m` and `1h`, 5 min for `24h`, 30 min for `7d`.'),
+  series: MetricSeries.describe('Steps: 10 s for `10m` and `1h`, 5 min for `24h`, 30 min for `7d`.'),
   pools: z
-    .record(text, FigureSeries)
+    .record(text, MetricSeries)
     .optional()
     .describe('With `each`: about 30 steps for each pool, by name. Only the whole range has times.'),
 })
-export type FigureHistory = Infer<typeof FigureHistory>
+export type MetricHistory = Infer<typeof MetricHistory>
 
 export const FailedRequests = z
   .object({
@@ -113,7 +113,7 @@ export const FailureList = z.object({
 })
 export type FailureList = Infer<typeof FailureList>
 
-export const PeerFigures = z
+export const PeerMetrics = z
   .looseObject({})
   .describe('Counts and histograms in a short form. Only agents read it.')
-export type PeerFigures = Infer<typeof PeerFigures>
+export type PeerMetrics = Infer<typeof PeerMetrics>

@@ -1,34 +1,34 @@
-/** Adds up the figures of all balancers, and says what they lack. Pure. */
+/** Adds up the metrics of all balancers, and says what they lack. Pure. */
 import type {
   FailedRequests,
   FailureList,
-  FigureHistory,
-  FigurePoint,
-  FigureSeries,
+  MetricHistory,
+  MetricPoint,
+  MetricSeries,
   MissingBalancer,
 } from '../../../cluster/api/index.ts'
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import { countUpTo, mergeFailures, percentilesOf } from '../../../balancer/metrics/index.ts'
 import { failureText } from '../../../balancer/metrics/sentences.ts'
-import { type FigureLack, gapText, lackText } from './sentences.ts'
+import { type MetricsLack, gapText, lackText } from './sentences.ts'
 import { addTally, ALL, emptyTally, POOLS_MAX, type Slot, startOfStep, type Tally } from './slot.ts'
-import { type FigureQuery, type OwnFigures, STEPS } from './traffic-store.ts'
+import { type MetricQuery, type OwnMetrics, STEPS } from './traffic-store.ts'
 
 /** The answers of all balancers to one question. */
-export interface AllFigures {
-  readonly query: FigureQuery
+export interface AllMetrics {
+  readonly query: MetricQuery
   /** The time of the question, by this node's clock. */
   readonly untilMs: number
   /** By the name of the balancer. */
-  readonly answers: ReadonlyMap<string, OwnFigures>
+  readonly answers: ReadonlyMap<string, OwnMetrics>
   readonly missing: readonly MissingBalancer[]
 }
 
-/** A reading belongs to the step in which it ends. So a complete step can lack one or two of them. */
+/** A sample belongs to the step in which it ends. So a complete step can lack one or two of them. */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
 
-export function historyOf(all: AllFigures): FigureHistory {
+export function historyOf(all: AllMetrics): MetricHistory {
   const { range, pool = ALL, each } = all.query
   const { stepMs, shortStepMs } = STEPS[range]
   const shortSeriesOf = (name: string) =>
@@ -40,7 +40,7 @@ export function historyOf(all: AllFigures): FigureHistory {
   }
 }
 
-export function failuresOf(all: AllFigures): FailureList {
+export function failuresOf(all: AllMetrics): FailureList {
   const { pool: asked = ALL } = all.query
   const requests = (asked === ALL ? poolsIn(all) : [asked])
     .flatMap(pool =>
@@ -70,9 +70,9 @@ export function failuresOf(all: AllFigures): FailureList {
   }
 }
 
-function coverageOf({ query: { range }, untilMs, answers, missing }: AllFigures) {
+function coverageOf({ query: { range }, untilMs, answers, missing }: AllMetrics) {
   const lacks = [...answers].flatMap(([balancer, { lacks, whole }]) =>
-    (whole.isSampled ? [...lacks, 'sampled' as FigureLack] : lacks).map(lack => ({ lack, balancer })),
+    (whole.isSampled ? [...lacks, 'sampled' as MetricsLack] : lacks).map(lack => ({ lack, balancer })),
   )
   const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
     lackText(
@@ -80,27 +80,27 @@ function coverageOf({ query: { range }, untilMs, answers, missing }: AllFigures)
       group.map(({ balancer }) => balancer),
     ),
   )
-  for (const [balancer, figures] of answers) {
-    const gapMs = gapIn(figures, figures.whole.atMs, figures.untilMs, figures.whole)
+  for (const [balancer, metrics] of answers) {
+    const gapMs = gapIn(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
     if (gapMs > 0) notes.push(gapText(balancer, gapMs))
   }
   return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
 }
 
-function seriesOf(all: AllFigures, pool: string, list: 'steps' | 'shortSteps', stepMs: number) {
-  const balancers = [...all.answers.values()].map(figures => ({
-    figures,
+function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', stepMs: number) {
+  const balancers = [...all.answers.values()].map(metrics => ({
+    metrics,
     // The clocks of two hosts may differ.
-    shiftMs: Math.round((all.untilMs - figures.untilMs) / stepMs) * stepMs,
-    slots: new Map(figures[list].map(slot => [startOfStep(slot.atMs, stepMs), slot])),
+    shiftMs: Math.round((all.untilMs - metrics.untilMs) / stepMs) * stepMs,
+    slots: new Map(metrics[list].map(slot => [startOfStep(slot.atMs, stepMs), slot])),
   }))
   const { rangeMs } = STEPS[all.query.range]
-  const points: FigurePoint[] = []
+  const points: MetricPoint[] = []
   for (let atMs = startOfStep(all.untilMs - rangeMs, stepMs); atMs <= all.untilMs; atMs += stepMs) {
-    const parts = balancers.map(({ figures, shiftMs, slots }) => {
+    const parts = balancers.map(({ metrics, shiftMs, slots }) => {
       const beginMs = atMs - shiftMs
       const slot = slots.get(beginMs)
-      return { slot, gapMs: gapIn(figures, beginMs, beginMs + stepMs, slot) }
+      return { slot, gapMs: gapIn(metrics, beginMs, beginMs + stepMs, slot) }
     })
     const slots = parts.flatMap(({ slot }) => (slot?.measuredMs ? slot : []))
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
@@ -114,11 +114,11 @@ function seriesOf(all: AllFigures, pool: string, list: 'steps' | 'shortSteps', s
     requests,
     failed,
     times: percentiles && { ...percentiles, answers: countUpTo(times), windowMs: rangeMs },
-  } satisfies FigureSeries
+  } satisfies MetricSeries
 }
 
 /** @param slots one of each balancer */
-function pointOf(slots: readonly Slot[], pool: string): Omit<FigurePoint, 'atMs'> {
+function pointOf(slots: readonly Slot[], pool: string): Omit<MetricPoint, 'atMs'> {
   const parts = slots.map(({ pools, measuredMs }) => {
     const tally = pools.get(pool) ?? emptyTally()
     const seconds = measuredMs / 1_000
@@ -136,19 +136,19 @@ function pointOf(slots: readonly Slot[], pool: string): Omit<FigurePoint, 'atMs'
 }
 
 /** Returns for how long a balancer has counted nothing between two times of its own clock. */
-function gapIn(figures: OwnFigures, beginMs: number, endMs: number, slot: Slot | undefined): number {
-  const { sinceMs = figures.untilMs, untilMs, whole } = figures
+function gapIn(metrics: OwnMetrics, beginMs: number, endMs: number, slot: Slot | undefined): number {
+  const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
   const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
   const gapMs = expectedMs - (slot?.measuredMs ?? 0)
   return gapMs >= GAP_MS_MIN ? gapMs : 0
 }
 
-function wholeOf({ answers }: AllFigures, pool: string): Tally {
+function wholeOf({ answers }: AllMetrics, pool: string): Tally {
   const tallies = [...answers.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
   return tallies.reduce(addTally, emptyTally())
 }
 
-function poolsIn({ answers }: AllFigures): string[] {
+function poolsIn({ answers }: AllMetrics): string[] {
   const names = new Set([...answers.values()].flatMap(({ whole }) => [...whole.pools.keys()]))
   return [...names].filter(name => name !== ALL).slice(0, POOLS_MAX)
 }

@@ -20,7 +20,8 @@ const APPLICATION = `require('node:http').createServer((request, response) => {
   setTimeout(() => response.end(), 30)
 }).listen(3000, process.env.HOST)`
 
-const figuresOn = ({ socket }: TierAgent) => apiRequest(socket, 'GET /v1/figures', { range: '10m' })
+const metricsOn = ({ socket }: TierAgent) =>
+  apiRequest(socket, 'GET /v1/metric-history', { range: '10m' })
 const reportOn = ({ socket }: TierAgent) => apiRequest(socket, 'GET /v1/report')
 
 function startServer(tier: Tier, cluster: object): TierAgent {
@@ -29,11 +30,11 @@ function startServer(tier: Tier, cluster: object): TierAgent {
   return tier.muster('web-1', 2, { cluster: { ...cluster, join: [tier.gossip(1)] }, services: { web } })
 }
 
-/** Requests before its first reading are not counted. */
+/** Requests before its first sample are not counted. */
 async function untilCounting(balancer: TierAgent): Promise<void> {
   await untilReady(balancer, ['web-1'])
   await eventually(
-    () => figuresOn(balancer),
+    () => metricsOn(balancer),
     ({ series }) => series.points.length > 0,
   )
 }
@@ -42,7 +43,7 @@ function askTimes(times: number, url: (index: number) => string): Promise<string
   return Promise.all(Array.from({ length: times }, (_, index) => ask(url(index))))
 }
 
-test('the figures are those of both balancers, lose nothing in a reload, and name the requests that fail', async () => {
+test('the metrics are those of both balancers, lose nothing in a reload, and name the requests that fail', async () => {
   await using tier = await Tier.open()
   const cluster = { encrypt: randomBytes(32).toString('base64') }
   const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
@@ -73,7 +74,7 @@ test('the figures are those of both balancers, lose nothing in a reload, and nam
     requests: [{ status: 502, method: 'GET', path: '/orders/*', server: 'web-1', count: 7 }],
   })
   const { series } = await eventually(
-    () => figuresOn(other),
+    () => metricsOn(other),
     ({ series: { requests, failed, times } }) =>
       requests >= sent + 7 && failed >= 7 && Number(times?.answers) >= sent,
   )

@@ -1,5 +1,5 @@
 /** Turns the counts of samples into the rates that people see. */
-import type { Figures, TrafficHistory } from '../../cluster/api/index.ts'
+import type { TrafficMetrics, TrafficHistory } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 
@@ -9,16 +9,16 @@ const SECONDS_KEPT = 600
 /** One hour, in steps of ten seconds. */
 const TENS_KEPT = 360
 
-export function poolFigures(pool: PoolSample, spanMs: number): Figures {
+export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {
   const { requests, failed, waiting, queued, answers, meanMs } = pool
   // While requests wait for the first server, or hang, HAProxy's mean is old.
   const answerMs = waiting > 0 || answers === 0 ? undefined : meanMs
-  return sumFigures([{ requests, failed, answerMs }], spanMs, waiting + queued)
+  return sumMetrics([{ requests, failed, answerMs }], spanMs, waiting + queued)
 }
 
-export function serverFigures(server: ServerSample, spanMs: number): Figures {
+export function serverMetrics(server: ServerSample, spanMs: number): TrafficMetrics {
   const counts = { requests: server.answers, failed: failedOn(server), answerMs: server.meanMs }
-  return sumFigures([counts], spanMs, server.queued)
+  return sumMetrics([counts], spanMs, server.queued)
 }
 
 export function failedOn({ errors, connectErrors, broken }: ServerSample): number {
@@ -26,20 +26,20 @@ export function failedOn({ errors, connectErrors, broken }: ServerSample): numbe
 }
 
 /** @param parts counts in `spanMs` */
-export function sumFigures(
-  parts: readonly Omit<Figures, 'waiting'>[],
+export function sumMetrics(
+  parts: readonly Omit<TrafficMetrics, 'waiting'>[],
   spanMs: number,
   waiting: number,
-): Figures {
+): TrafficMetrics {
   const requests = perSecond(sumOf(parts, 'requests'), spanMs)
   const timed = parts.filter(({ answerMs }) => answerMs !== undefined)
-  const totalMs = timed.reduce((sum, figures) => sum + figures.requests * (figures.answerMs ?? 0), 0)
+  const totalMs = timed.reduce((sum, metrics) => sum + metrics.requests * (metrics.answerMs ?? 0), 0)
   const hasTime = requests >= ANSWER_RATE_MIN && sumOf(timed, 'requests') > 0
   const answerMs = hasTime ? Math.round(totalMs / sumOf(timed, 'requests')) : undefined
   return { requests, failed: perSecond(sumOf(parts, 'failed'), spanMs), waiting, answerMs }
 }
 
-/** Keeps the figures of all pools together for an hour. */
+/** Keeps the metrics of all pools together for an hour. */
 export class LastHour {
   readonly history = {
     seconds: [] as TrafficHistory['seconds'][number][],
@@ -48,12 +48,12 @@ export class LastHour {
   #count = 0
 
   /** Call this each second. @param atMs wall clock time */
-  add(atMs: number, total: Figures): void {
+  add(atMs: number, total: TrafficMetrics): void {
     const { seconds, hour } = this.history
     if (seconds.push({ atMs, ...total }) > SECONDS_KEPT) seconds.shift()
     if (++this.#count % 10 !== 0) return
     const ten = seconds.slice(-10)
-    const figures = sumFigures(ten, 10_000, Math.max(...ten.map(({ waiting }) => waiting)))
-    if (hour.push({ atMs, ...figures }) > TENS_KEPT) hour.shift()
+    const metrics = sumMetrics(ten, 10_000, Math.max(...ten.map(({ waiting }) => waiting)))
+    if (hour.push({ atMs, ...metrics }) > TENS_KEPT) hour.shift()
   }
 }
