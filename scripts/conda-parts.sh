@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh scripts/conda-parts.sh
 #
-# Brings the registries, engines and log servers that Debian does not have from conda-forge, into node_modules/.cache/conda (2 GB).
+# Brings the registries, orchestrators and log servers that Debian does not have from conda-forge, into node_modules/.cache/conda (2 GB).
 # The slow suite and the benchmark use them. Without micromamba it says what to do, and is no failure.
 set -eu
 cd "$(dirname "$0")/.."

@@ -51,7 +51,7 @@ export interface DemoServer {
   agent: TierAgent
   /** The web server, if no agent supervises it. */
   readonly plain: TestProcess | undefined
-  /** The Serf agent of the host, if the engine is `serf`. */
+  /** The Serf agent of the host, with `engine: serf`. */
   readonly gossiper: TestProcess | undefined
 }
 
@@ -391,7 +391,7 @@ export class DemoTier extends Tier {
   }
 
   /**
-   * Finds the next host whose ports are free, and starts its Serf agent if the engine is `serf`.
+   * Finds the next host whose ports are free, and starts its Serf agent with `engine: serf`.
    */
   async #nextServer(): Promise<Pick<DemoServer, 'name' | 'host' | 'gossiper'>> {
     const { web, gossip, rpc } = this.ports

@@ -1,5 +1,5 @@
 import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/tools/index.ts'
-import type { Engine } from '../gossip/serf/index.ts'
+import type { GossipBackend } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
@@ -13,7 +13,7 @@ interface AgentParts {
   readonly log: Log
   /** Maximum time for `stop`, in ms. Undefined: there is none. */
   readonly stopTimeoutMs: number | undefined
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly supervisor: Supervisor
   readonly services: HostServices
   readonly components: Components

@@ -25,7 +25,7 @@ import {
   type Scope,
 } from '../base/tools/index.ts'
 import type { EventLog } from '../base/event-log/index.ts'
-import type { Engine } from '../gossip/serf/index.ts'
+import type { GossipBackend } from '../gossip/serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
@@ -89,7 +89,7 @@ export class Dashboard {
   }
 
   /** Lasting keys and revocations are recorded. An operator's link is not, only what is done with it. */
-  handlers(serf: Engine, balancing: Balancing | undefined): Partial<Handlers> {
+  handlers(serf: GossipBackend, balancing: Balancing | undefined): Partial<Handlers> {
     const keys = this.#keys
     const record = (actor: string, flags: string) =>
       this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
@@ -124,7 +124,7 @@ export class Dashboard {
    */
   async #places(
     role: Role,
-    serf: Engine,
+    serf: GossipBackend,
     balancing: Balancing | undefined,
   ): Promise<Pick<NewKey, 'address' | 'origin' | 'problems'>> {
     const { api, dashboard } = this.#config
@@ -191,7 +191,7 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
   }
 }
 
-function notBalancerText(serf: Engine): string {
+function notBalancerText(serf: GossipBackend): string {
   const names = otherBalancers(serf).slice(0, 10).join(', ')
   const advice = names === '' ? 'This host knows none.' : `Run muster dashboard on: ${names}`
   return `Only balancers have the page, and ${serf.local().name} is not one. ${advice}`

@@ -1,7 +1,7 @@
 import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../cluster/api/index.ts'
 import { formatAddress, VERSION } from '../base/tools/index.ts'
 import { memberOf } from '../balancer/pool/index.ts'
-import type { Engine } from '../gossip/serf/index.ts'
+import type { GossipBackend } from '../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import { haproxyProcessOf } from './balancer/haproxy-process.ts'
@@ -18,7 +18,7 @@ import {
 interface StatusDeps {
   readonly node: string
   readonly pid: number
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly supervisor: Supervisor
   readonly balancing: Balancing | undefined
   readonly sources: Sources

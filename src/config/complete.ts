@@ -58,7 +58,7 @@ export function completeSettings(
   checkPathLength('api.socket', socket, SOCKET_PATH_BYTES_MAX, report)
   checkPathLength('run_dir', run_dir, SOCKET_PATH_BYTES_MAX - SOCKET_NAME_BYTES, report)
   const cluster = clusterOf(settings, world, report)
-  if (cluster.engine === 'serf') checkSerfEngine(cluster, sections.cluster, report)
+  if (cluster.engine === 'serf') checkRealSerf(cluster, sections.cluster, report)
   checkAcme(settings, report)
   checkSharedAddresses(settings, cluster, report)
   checkPoolScales(settings, report)
@@ -134,8 +134,8 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
   }
 }
 
-/** The settings of `cluster` that have an effect if a real Serf agent is the engine. */
-const SERF_ENGINE_KEYS = [
+/** The settings of `cluster` that have an effect if a real Serf agent is the gossip backend. */
+const REAL_SERF_KEYS = [
   'engine',
   'encrypt',
   'rpc',
@@ -146,16 +146,16 @@ const SERF_ENGINE_KEYS = [
   'replay',
 ]
 
-function checkSerfEngine(
+function checkRealSerf(
   { rpc }: Pick<ClusterSettings, 'rpc'>,
   section: object,
   report: ProblemReporter,
 ): void {
-  if (rpc === false) report.problem('cluster.rpc', 'must be an address if the engine is serf')
-  const ignored = Object.keys(section).filter(key => !SERF_ENGINE_KEYS.includes(key))
+  if (rpc === false) report.problem('cluster.rpc', 'must be an address with cluster.engine: serf')
+  const ignored = Object.keys(section).filter(key => !REAL_SERF_KEYS.includes(key))
   if (ignored.length === 0) return
   report.warn(
-    `cluster: ${ignored.join(', ')} has no effect with the engine serf; configure the serf agent`,
+    `cluster: ${ignored.join(', ')} has no effect with cluster.engine: serf; configure the serf agent`,
   )
 }
 

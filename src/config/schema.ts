@@ -88,7 +88,7 @@ export const FileSchema = z.strictObject({
       ),
   }).describe('The container engine, for services with an `image` and for `discover`.'),
   providers: section(providers).describe(
-    "How to reach registries and engines. Only needed if the tool's own variables are not enough ([providers.md](providers.md)).",
+    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](providers.md)).",
   ),
   balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
   acme: acme.describe(

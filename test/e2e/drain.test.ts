@@ -254,12 +254,12 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   )
 })
 
-test.concurrent('a balancer confirms the drain of its own service, also with a real Serf agent as its engine', async () => {
+test.concurrent('a balancer confirms the drain of its own service, also with a real Serf agent as its gossip backend', async () => {
   await using tier = await Tier.open()
-  const engine = await tier.serf('lb-1', 1, ['-tag', 'role=balancer', '-profile', 'local'])
+  const serfAgent = await tier.serf('lb-1', 1, ['-tag', 'role=balancer', '-profile', 'local'])
   const frontends = { http: { bind: `${tier.ip(2)}:8080`, pool: 'web' } }
   const first = tier.muster('lb-1', 2, {
-    cluster: { engine: 'serf', rpc: engine.rpc, encrypt: RING_KEY },
+    cluster: { engine: 'serf', rpc: serfAgent.rpc, encrypt: RING_KEY },
     balancer: {
       stats: `${tier.ip(2)}:1936`,
       frontends,

@@ -23,7 +23,7 @@ export interface RegistryRig {
   add(number: number): Promise<string>
   /** Takes the server out of the traffic in the registry's own way, and lets it run. Undefined: there is no way. */
   drain?(number: number): Promise<void>
-  /** Takes the server out of the list. It runs until `stop`, unless an engine stops it. */
+  /** Takes the server out of the list. It runs until `stop`, unless an orchestrator stops it. */
   remove(number: number): Promise<void>
   /** Kills the server, if it still runs. */
   stop(number: number): Promise<void>
@@ -31,7 +31,7 @@ export interface RegistryRig {
   kill(): Promise<void>
   /** Starts the registry again at its address, without its data. */
   startEmpty(): Promise<void>
-  /** Lists a server again that still runs. Undefined: the engine cannot take a running server back. */
+  /** Lists a server again that still runs. Undefined: the orchestrator cannot take a running server back. */
   listAgain?(number: number): Promise<void>
 }
 
@@ -95,7 +95,7 @@ export function registryConformance(
     await untilInTraffic(3, 4)
 
     await rig.startEmpty()
-    // An engine without its data does not know the service. That is an error, and no empty list.
+    // An orchestrator without its data does not know the service. That is an error, and no empty list.
     await untilWarning(
       balancer,
       /keeps 2 former servers|(404|not know|no leader|not a swarm).* with 2 servers/,

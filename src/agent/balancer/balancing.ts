@@ -22,7 +22,7 @@ import type {
 import type { EventLog } from '../../base/event-log/index.ts'
 import { toNamedServer } from '../../balancer/pool/index.ts'
 import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
@@ -38,7 +38,7 @@ import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: Peers
   readonly state: SharedState
   readonly docker: DockerProvider
@@ -48,7 +48,7 @@ interface StartDeps extends Omit<Deps, 'random'> {
 
 interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: Peers
   readonly eventLog: EventLog
   readonly balancer: Balancer

@@ -3,7 +3,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { OwnLog } from '../../host/logs/index.ts'
 import type { Keyring } from '../../gossip/memberlist/index.ts'
-import type { Engine, Serf } from '../../gossip/serf/index.ts'
+import type { GossipBackend, Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Components } from '../component.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
@@ -41,7 +41,7 @@ export interface NodeContext extends HostContext {
   readonly eventLog: EventLog
   readonly eventLogWriter: EventLogWriter
   readonly supervisor: Supervisor
-  readonly serf: Engine
+  readonly serf: GossipBackend
   /** The same object as `serf`. Undefined if a real Serf agent does the gossip. */
   readonly gossip: Serf | undefined
   readonly peers: Peers

@@ -1,7 +1,7 @@
 import { isMainOfContainer } from '../../base/tools/index.ts'
 import { followAddress } from '../follow-address.ts'
 import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
-import { keyAlerts, pingBalancers, startEngine, startJoining } from '../../cluster/node/index.ts'
+import { keyAlerts, pingBalancers, startGossipBackend, startJoining } from '../../cluster/node/index.ts'
 import { NodeTags, TagsFile, untilStarted } from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
 import type { SerfEvent } from '../../gossip/serf/index.ts'
@@ -47,7 +47,13 @@ export async function startGossip(
 ): Promise<NewNode> {
   const { scope, signal, components } = host
   const firstTags = tags.all()
-  const { serf, gossip, keyring } = await startEngine(host.config, firstTags, host, scope, signal)
+  const { serf, gossip, keyring } = await startGossipBackend(
+    host.config,
+    firstTags,
+    host,
+    scope,
+    signal,
+  )
   const joinsNow = gossip !== undefined // with `engine: serf`, this node is already in the ring
   eventLogWriter.followMembers(serf, joinsNow, scope)
   const earlyEvents = collectEarlyEvents(serf, joinsNow)

@@ -22,7 +22,12 @@ import {
 } from '../../base/event-log/index.ts'
 import type { DetectionChange, Reason } from '../../balancer/pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../balancer/haproxy/index.ts'
-import { type Engine, isMemberEvent, type SerfEvent, type SerfMember } from '../../gossip/serf/index.ts'
+import {
+  type GossipBackend,
+  isMemberEvent,
+  type SerfEvent,
+  type SerfMember,
+} from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 
 interface WriterDeps {
@@ -95,7 +100,7 @@ export class EventLogWriter {
    * Records that the agent has started, and from now on every change of a member.
    * @param joinsNow records this node's join. False with `engine: serf`: the node joined earlier
    */
-  followMembers(serf: Engine, joinsNow: boolean, scope: Scope): void {
+  followMembers(serf: GossipBackend, joinsNow: boolean, scope: Scope): void {
     this.#node = serf.local().name
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
 import type * as z from 'zod'
 import { type Log, seededRandom, systemClock } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import {
   type ServiceSpec,
   specOf,
@@ -65,7 +65,7 @@ const log: Log = {
   child: () => log,
 }
 
-function cluster(): { serf: Engine; peers: PeerQueries } {
+function cluster(): { serf: GossipBackend; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
   const answerTo = (call: unknown, { phase }: { phase?: string }) => {
     const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }

@@ -9,7 +9,7 @@ import {
 import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
   replicaNumber,
@@ -109,7 +109,7 @@ async function stopOrKill(
 }
 
 interface HostServicesDeps extends Omit<Deps, 'random'> {
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { type Drains, type DrainTarget, nameOf } from './drains.ts'
 
 /** A drain ends when its server has been gone for this long, because another server may get the name. */
@@ -9,7 +9,7 @@ const GONE_MS = 3_600_000
 
 interface ExpiryDeps {
   readonly clock: Clock
-  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly serf: Pick<GossipBackend, 'local' | 'members'>
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 

@@ -16,7 +16,13 @@ import {
   systemClock,
   systemRandom,
 } from '../../base/tools/index.ts'
-import type { Engine, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
+import type {
+  GossipBackend,
+  QueryAnswer,
+  QueryEvent,
+  SerfEvent,
+  SerfMember,
+} from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { BalancerDrains } from './balancer-drains.ts'
 import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
@@ -80,7 +86,7 @@ class FakeCluster {
     return { ...deps, state }
   }
 
-  #engine(self: string): Engine {
+  #engine(self: string): GossipBackend {
     const member = (name: string, role: string) => ({
       name,
       ip: `10.0.0.${name.slice(-1)}`,
@@ -102,12 +108,12 @@ class FakeCluster {
         this.#listeners.push(listener)
         return () => this.#listeners.splice(this.#listeners.indexOf(listener), 1)
       },
-      query: async (params: Parameters<Engine['query']>[0]) => this.#ask(params),
+      query: async (params: Parameters<GossipBackend['query']>[0]) => this.#ask(params),
     }
-    return engine as unknown as Engine & { members(): SerfMember[] }
+    return engine as unknown as GossipBackend & { members(): SerfMember[] }
   }
 
-  async *#ask(params: Parameters<Engine['query']>[0]): AsyncIterable<QueryAnswer> {
+  async *#ask(params: Parameters<GossipBackend['query']>[0]): AsyncIterable<QueryAnswer> {
     this.queries++
     if (this.queries <= this.lostQueries) return
     const asked = this.names.filter(

@@ -8,7 +8,7 @@ import type {
   ServerStatus,
 } from '../haproxy/index.ts'
 import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
@@ -44,7 +44,7 @@ const GRACE_PERIOD_MS_MIN = 1_000
 export class PoolAnswers {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: PoolServer) => boolean
-  readonly #deps: { readonly clock: Clock; readonly serf: Engine }
+  readonly #deps: { readonly clock: Clock; readonly serf: GossipBackend }
   readonly #budget = new DisruptionBudget()
   #isStopping = false
 
@@ -52,7 +52,7 @@ export class PoolAnswers {
   constructor(
     balancer: BalancerForDrains,
     isAvailable: (server: PoolServer) => boolean,
-    deps: { readonly clock: Clock; readonly serf: Engine },
+    deps: { readonly clock: Clock; readonly serf: GossipBackend },
   ) {
     this.#balancer = balancer
     this.#isAvailable = isAvailable

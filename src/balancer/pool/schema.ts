@@ -181,10 +181,12 @@ export const from = settings({
 
 export type From = z.output<typeof from>
 
-/** Returns the keys of `from` whose engine runs the servers, and can change their number. */
-export function enginesIn(given: From | null | undefined): string[] {
-  const engines = Object.keys(given ?? {}).filter(key => ['swarm', 'nomad', 'kubernetes'].includes(key))
-  return given?.consul?.nomad_job === undefined ? engines : [...engines, 'consul']
+/** Returns the keys of `from` whose orchestrator runs the servers, and can change their number. */
+export function orchestratorsIn(given: From | null | undefined): string[] {
+  const orchestrators = Object.keys(given ?? {}).filter(key =>
+    ['swarm', 'nomad', 'kubernetes'].includes(key),
+  )
+  return given?.consul?.nomad_job === undefined ? orchestrators : [...orchestrators, 'consul']
 }
 
 /** The setting `balancer.pools.NAME.scale`. */

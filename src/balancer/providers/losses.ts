@@ -55,7 +55,7 @@ export class Losses {
     return this.#kept.delete(address)
   }
 
-  /** Gives up all servers, because the engine wants none. */
+  /** Gives up all servers, because the orchestrator wants none. */
   clear(): void {
     this.#listed.clear()
     this.#kept.clear()

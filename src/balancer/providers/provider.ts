@@ -24,7 +24,7 @@ export interface Provider {
   configure?(settings: BalancerSettings): void
   /** Learns that HAProxy's checks of a server have begun to fail. */
   doubt?(server: NamedServer): void
-  /** Only if an engine runs its servers. The pool's `scale` then sets their number. */
+  /** Only if an orchestrator runs its servers. The pool's `scale` then sets their number. */
   readonly workload?: Workload | undefined
 }
 

@@ -52,7 +52,7 @@ export class Providers {
     for (const provider of this.#ofPools.providers()) provider.configure?.(settings)
   }
 
-  /** Returns the workload of a pool whose servers an engine runs. */
+  /** Returns the workload of a pool whose servers an orchestrator runs. */
   workloadOf(pool: string): Workload | undefined {
     return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
   }

@@ -1,4 +1,4 @@
-/** The part that differs between registries and engines. `registry-provider.ts` makes a provider of it. */
+/** The part that differs between registries and orchestrators. `registry-provider.ts` makes a provider of it. */
 import type { Workload } from './workload.ts'
 
 /** Follows the servers of one pool in a registry. */
@@ -15,7 +15,7 @@ export interface Registry {
    * @throws an error whose message is a part of a sentence: what has failed, and which setting or right helps
    */
   watch(signal: AbortSignal): AsyncIterable<Entries>
-  /** Only if an engine runs the servers. */
+  /** Only if an orchestrator runs the servers. */
   readonly workload?: Workload
 }
 
@@ -28,7 +28,7 @@ export interface Entries {
   readonly ignored?: readonly string[]
   /** Says why there may be no entry, such as a token that lacks a right. Is shown only then. */
   readonly whyEmpty?: string
-  /** The engine says that no server is wanted. So an empty list is no loss of data. */
+  /** The orchestrator says that no server is wanted. So an empty list is no loss of data. */
   readonly isScaledToZero?: boolean
 }
 

@@ -1,4 +1,4 @@
-/** The thing in an engine that has replicas: a service of Swarm, a group of Nomad, a deployment of Kubernetes. */
+/** The thing in an orchestrator that has replicas: a service of Swarm, a group of Nomad, a deployment of Kubernetes. */
 export interface Workload {
   /** @throws an error whose message is a part of a sentence for the operator */
   observe(signal: AbortSignal): Promise<WorkloadState>
@@ -9,7 +9,7 @@ export interface Workload {
 export interface WorkloadState {
   /** Names it in a sentence, such as `deployment prod/api`. */
   readonly name: string
-  /** The number that the engine wants now. */
+  /** The number that the orchestrator wants now. */
   readonly replicas: number
   /** Names somebody else who sets the number, such as `HorizontalPodAutoscaler api`. Then Muster sets none. */
   readonly autoscaler?: string | undefined

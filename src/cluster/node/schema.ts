@@ -102,7 +102,7 @@ export const cluster = section({
     .optional()
     .describe(
       "The TCP address for Serf's RPC, which Muster's own commands do not need. Default: `false`, but " +
-        '`127.0.0.1:7373` for `muster serf agent` and for the engine `serf`.',
+        '`127.0.0.1:7373` for `muster serf agent` and with `engine: serf`.',
     ),
   rpc_auth: text
     .optional()

@@ -1,10 +1,10 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
 import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
-  readonly serf: Engine
+  readonly serf: GossipBackend
   /** Resolves when this node's tags are worth telling. Only then it joins. */
   readonly whenReady: (signal: AbortSignal) => Promise<void>
   readonly onJoined: () => void
@@ -48,7 +48,7 @@ async function keepInCluster(
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
   const { discover, mdns, engine } = cluster
   const joining = keepJoined(joinList, { ...deps, log }, target, onJoined, signal)
-  // With the engine `serf`, the real Serf agent does its own discovery.
+  // With `engine: serf`, the real Serf agent does its own discovery.
   if (discover !== undefined && engine === 'muster') {
     const discovery = {
       cluster: discover,

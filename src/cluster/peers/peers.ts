@@ -9,7 +9,7 @@ import {
   messageOf,
   type Scope,
 } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
@@ -17,7 +17,7 @@ import { type PeerRequests, peerRequests } from './requests.ts'
 interface PeersDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Engine
+  readonly serf: GossipBackend
   /** Undefined if gossip is not encrypted. */
   readonly ring: RingKeys | undefined
   readonly backend: () => ApiBackend | undefined

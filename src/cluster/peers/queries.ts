@@ -4,7 +4,7 @@
  */
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
@@ -57,7 +57,13 @@ export interface PeerQueries {
 }
 
 /** Asks and answers through the Serf queries of `serf`. */
-export function peerQueries({ serf, log }: { readonly serf: Engine; readonly log: Log }): PeerQueries {
+export function peerQueries({
+  serf,
+  log,
+}: {
+  readonly serf: GossipBackend
+  readonly log: Log
+}): PeerQueries {
   return {
     async askBalancers(call, request) {
       const answers = new Map<string, z.output<typeof call.answer>>()
@@ -111,10 +117,10 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
 
 /** @param expected returns the members whose answers end the wait */
 async function ask<Request, Answer>(
-  serf: Engine,
+  serf: GossipBackend,
   { name, timeoutMs, ...schemas }: Call<Request, Answer>,
   request: Request,
-  filters: NonNullable<Parameters<Engine['query']>[0]['filters']>,
+  filters: NonNullable<Parameters<GossipBackend['query']>[0]['filters']>,
   expected: () => readonly string[],
   onAnswer: OnAnswer<Answer>,
 ): Promise<void> {

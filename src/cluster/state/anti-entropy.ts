@@ -1,6 +1,6 @@
 /** Decides when this node announces the digest of its map, and with whom it syncs. */
 import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
 /** The number of members that announce one digest. The others stay silent, so a write changes few tags in a large ring. */
@@ -15,7 +15,7 @@ const FORMER_DIGESTS_MAX = 16
 export interface AntiEntropyDeps {
   readonly clock: Clock
   readonly random: Random
-  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly serf: Pick<GossipBackend, 'local' | 'members'>
   /** Returns the digest of this node's map. */
   readonly digest: () => string
   /** Sets this node's tag. An empty digest removes the tag. */

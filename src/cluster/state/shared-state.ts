@@ -18,7 +18,7 @@ import {
   type StateFile,
   type Timer,
 } from '../../base/tools/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { PeerRequests } from '../peers/index.ts'
 import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'
@@ -41,7 +41,7 @@ interface StateDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  readonly serf: Pick<Engine, 'local' | 'members' | 'onChange'>
+  readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
   readonly tags: { setScaleTags(part: string, tags: Tags): void }
   /** Undefined without a ring key. */

@@ -12,7 +12,7 @@ import {
 } from '../../base/tools/index.ts'
 import {
   coalesceEvents,
-  type Engine,
+  type GossipBackend,
   type HandledEvent,
   matchesFilter,
   type SerfEvent,
@@ -219,7 +219,7 @@ const EARLY_EVENTS_MAX = 4096
  * @param joinsNow true: the first event is the join of this node, as in Serf
  * @returns a function that ends the collection and returns the events
  */
-export function collectEarlyEvents(serf: Engine, joinsNow: boolean): () => SerfEvent[] {
+export function collectEarlyEvents(serf: GossipBackend, joinsNow: boolean): () => SerfEvent[] {
   const events: SerfEvent[] = joinsNow ? [{ kind: 'member-join', members: [serf.local()] }] : []
   const stop = serf.onEvent(event => {
     if (events.length < EARLY_EVENTS_MAX) events.push(event)
@@ -239,7 +239,7 @@ export function collectEarlyEvents(serf: Engine, joinsNow: boolean): () => SerfE
  */
 export function startHandlers(
   config: { readonly event_handlers: readonly string[]; readonly node: { readonly name: string } },
-  deps: { clock: Clock; log: Log; serf: Engine; isHidden: (event: SerfEvent) => boolean },
+  deps: { clock: Clock; log: Log; serf: GossipBackend; isHidden: (event: SerfEvent) => boolean },
   scope: Scope,
   early: readonly SerfEvent[] = [],
 ): EventHandlers {

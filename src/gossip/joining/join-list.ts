@@ -22,7 +22,7 @@ export interface ClusterView {
 
 /** The last answer from an entry of the join list. A host name can have several addresses. */
 export interface PeerAnswer {
-  /** The addresses that answered. Empty if the engine does not report them. */
+  /** The addresses that answered. Empty if the gossip backend does not report them. */
   readonly addresses: readonly Address[]
   /** The names of the members that were alive at that time, without this node. */
   readonly aliveMembers: readonly string[]

@@ -114,7 +114,7 @@ test('a node that finds itself alone tries all its addresses again', async () =>
   expect(target.attempts).toEqual(['a', 'a'])
 })
 
-test('an engine that refuses to join does not stop the joiner', async () => {
+test('a gossip backend that refuses to join does not stop the joiner', async () => {
   const target = cluster(() => false)
   target.join = address => {
     target.attempts.push(String(address))

@@ -1,7 +1,7 @@
 import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
 import { isPeerJoined, type PeerAnswer, type ClusterView } from './join-list.ts'
 
-/** The functions of the Serf engine that joining uses. */
+/** The functions of the gossip backend that joining uses. */
 export interface Joinable {
   /**
    * Tries each address once.

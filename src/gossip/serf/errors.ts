@@ -28,8 +28,8 @@ export class KeyringFileError extends MusterError {
 }
 
 /** The Serf agent at the RPC address has an unexpected name. Nothing was changed. */
-export class EngineNameError extends MusterError {
-  readonly code = 'SERF_ENGINE_NAME'
+export class SerfNameError extends MusterError {
+  readonly code = 'SERF_AGENT_NAME'
 
   constructor(name: string, expected: string) {
     super(

@@ -1,6 +1,11 @@
 import { expect, test } from 'vitest'
 import { type Log, silentLog } from '../../base/tools/index.ts'
-import { decodeTags, type Engine, encodeTags, TagsTooLargeError } from '../../gossip/serf/index.ts'
+import {
+  decodeTags,
+  type GossipBackend,
+  encodeTags,
+  TagsTooLargeError,
+} from '../../gossip/serf/index.ts'
 import { makeServiceSpec, type ServiceStatus } from '../supervisor/index.ts'
 import { readEndpoints } from '../../cluster/tags/endpoints.ts'
 import { assertTagsFit, NodeTags } from './node-tags.ts'
@@ -37,7 +42,11 @@ test('a node announces only the drained instance as draining, and stops announci
 test('a node announces its tags only after a change, and users cannot set the tag of a pool', async () => {
   const told: object[] = []
   const setTags = async (tags: object) => void told.push(tags)
-  const serf = { members: () => [], local: () => ({ name: 'web-1' }), setTags } as unknown as Engine
+  const serf = {
+    members: () => [],
+    local: () => ({ name: 'web-1' }),
+    setTags,
+  } as unknown as GossipBackend
   const tags = tagsWith('ready')
   tags.follow(serf, tags.all())
   await tags.set({ dc: 'x', 'pool.web': '1' })

@@ -1,6 +1,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { groupBy, type Log, messageOf } from '../../base/tools/index.ts'
-import { encodeTags, type Engine, TAGS_BYTES_MAX, TagsTooLargeError } from '../../gossip/serf/index.ts'
+import {
+  encodeTags,
+  type GossipBackend,
+  TAGS_BYTES_MAX,
+  TagsTooLargeError,
+} from '../../gossip/serf/index.ts'
 import {
   type ServiceEndpoint,
   type ServiceSpec,
@@ -60,7 +65,7 @@ export class NodeTags {
   /** The tags about replicas, by the part of the agent that has set them. */
   readonly #scaleTags = new Map<string, Tags>()
   #announcedScaleJson = '{}'
-  #serf: Engine | undefined
+  #serf: GossipBackend | undefined
   #announcedJson = ''
   #hasWarned = false
   #hasWarnedOfScale = false
@@ -105,7 +110,7 @@ export class NodeTags {
   }
 
   /** Starts to announce changes. @param firstTags the tags in the node's first alive message */
-  follow(serf: Engine, firstTags: Tags): void {
+  follow(serf: GossipBackend, firstTags: Tags): void {
     this.#serf = serf
     this.#announcedJson = JSON.stringify(firstTags)
     void this.announce()

@@ -4,14 +4,14 @@ import { peerOf } from '../../cluster/tags/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
 import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { ServiceSpec } from '../../host/supervisor/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 
 /** After this node has lost the `scale` of a name, it watches for this long whether all other members lose it, too. */
 const REMOVAL_MS = 60_000
 
 interface OverridesDeps {
   readonly clock: Clock
-  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
   readonly state: SharedState
 }
 

@@ -1,13 +1,13 @@
 import type { OwnScale } from '../../cluster/api/index.ts'
 import { peerOf } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Demand } from './demand.ts'
 import type { Overrides } from './overrides.ts'
 import { type Replicas, type ReplicaSources, replicasIn } from './replicas.ts'
 
 interface OverviewDeps {
-  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly overrides: Pick<Overrides, 'get'>
   readonly completeDeploys: { writerOf(service: string): string | undefined }

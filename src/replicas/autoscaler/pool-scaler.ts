@@ -50,7 +50,7 @@ export class PoolScaler {
 
   /**
    * True while requests should wait for the first replica after a sleep. A host counts a start as failed after
-   * three crashes, or after `ready.timeout`. A command or an engine does not tell, so it gets `scale.timeout`.
+   * three crashes, or after `ready.timeout`. A command or an orchestrator does not tell, so it gets `scale.timeout`.
    */
   isStarting(): boolean {
     const { min, settings, locals } = this.pool

@@ -9,7 +9,7 @@ import {
   type Sample,
   type ServerSample,
 } from '../../balancer/metrics/index.ts'
-import type { Engine, SerfMember } from '../../gossip/serf/index.ts'
+import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
 import { type Demand, duringDeploy } from './demand.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
@@ -20,7 +20,7 @@ import type { ScalingAlert } from './sentences.ts'
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
   readonly log: Log
-  readonly serf: Pick<Engine, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>

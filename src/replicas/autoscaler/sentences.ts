@@ -43,23 +43,27 @@ export type OrchestratorAlert = {
   | { readonly code: 'scale-servers-missing'; readonly servers: number; readonly forMs: number }
 )
 
-/** A problem of a pool whose replicas an engine runs. `replicas` is the engine's number, and `wanted` is Muster's. */
-export type EngineAlert = { readonly pool: string } & (
-  | { readonly code: 'scale-engine-fails'; readonly problem: string }
+/** A problem of a pool whose replicas an orchestrator runs. `replicas` is the orchestrator's number, and `wanted` is Muster's. */
+export type WorkloadAlert = { readonly pool: string } & (
+  | { readonly code: 'scale-orchestrator-fails'; readonly problem: string }
   | ({
       readonly workload: string
       readonly replicas: number
       readonly wanted: number
     } /** `by` names another autoscaler, or a deployment. */ & (
-      | { readonly code: 'scale-engine-taken' | 'scale-engine-waits'; readonly by: string }
-      | { readonly code: 'scale-engine-undone' }
-      | { readonly code: 'scale-engine-missing'; readonly servers: number; readonly forMs: number }
+      | { readonly code: 'scale-orchestrator-taken' | 'scale-orchestrator-waits'; readonly by: string }
+      | { readonly code: 'scale-orchestrator-undone' }
+      | {
+          readonly code: 'scale-orchestrator-missing'
+          readonly servers: number
+          readonly forMs: number
+        }
     ))
 )
 
 /** A fault that keeps the number from following the traffic. */
 export type ScalingAlert =
-  | EngineAlert
+  | WorkloadAlert
   | OrchestratorAlert
   /** The pool has more than one `scale`. All of `services` get the number of `first`, or of the pool's own `scale`. */
   | {
@@ -99,28 +103,28 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
     sentence: ({ pool, replicas, servers, forMs, caller }) =>
       say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}, although ${caller} calls its scale.command; see whether the new servers start, and whether they join the pool`,
   },
-  'scale-engine-fails': {
+  'scale-orchestrator-fails': {
     ...NOT_SCALED,
     sentence: ({ pool, problem }) =>
       say`this balancer cannot scale pool ${pool}: ${problem}. The servers that run stay in traffic`,
   },
-  'scale-engine-taken': {
+  'scale-orchestrator-taken': {
     ...NOT_SCALED,
     sentence: ({ pool, workload, by }) =>
       say`Muster does not scale pool ${pool}, because ${by} sets the replicas of ${workload}. Remove that, or balancer.pools.${pool}.scale`,
   },
-  'scale-engine-undone': {
+  'scale-orchestrator-undone': {
     ...NOT_SCALED,
     sentence: ({ pool, workload, replicas }) =>
       say`Muster leaves ${workload} at ${count(replicas, 'replica')} for ten minutes, because somebody else has changed the number again after each of three calls. Take the number out of that tool's files, or remove balancer.pools.${pool}.scale`,
   },
-  'scale-engine-missing': {
+  'scale-orchestrator-missing': {
     ...NOT_SCALED,
     title: ofPool(has('too few servers')),
     sentence: ({ pool, workload, replicas, servers, forMs }) =>
-      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the engine why the replicas of ${workload} do not get ready`,
+      say`pool ${pool} has ${servers} of ${count(replicas, 'server')}, and has had too few for ${age(forMs)}; ask the orchestrator why the replicas of ${workload} do not get ready`,
   },
-  'scale-engine-waits': {
+  'scale-orchestrator-waits': {
     ...OF_POOL,
     level: 'intended',
     sentence: ({ pool, workload, replicas, wanted, by }) =>

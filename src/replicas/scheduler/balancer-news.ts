@@ -3,7 +3,7 @@ import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
 import { downTags, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { isListed, memberOf, type Source } from '../../balancer/pool/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { serversInTraffic } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
 
@@ -20,7 +20,7 @@ interface Server {
 }
 
 interface NewsDeps {
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
   readonly hasOutliers: () => boolean

@@ -7,7 +7,7 @@ import { type Clock, groupBy } from '../../base/tools/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 
 /** A balancer that does not answer holds up a drain for this long, as a silent host does. */
 const SILENT_MS_MAX = 10_000
@@ -23,7 +23,7 @@ export function serversInTraffic(
 
 interface InTrafficDeps {
   readonly clock: Pick<Clock, 'nowMs'>
-  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 

@@ -3,7 +3,7 @@ import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { POOL_CALL, type PoolAnswer } from '../../balancer/drain/index.ts'
 import type { Replica } from '../placement/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 
 /** After this many short runs in a row, another host should try. */
@@ -17,7 +17,7 @@ const ASK_PAUSE_MS_MAX = 2_000
 
 interface StatesDeps {
   readonly clock: Clock
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: PeerQueries
   readonly onChange: () => void
 }

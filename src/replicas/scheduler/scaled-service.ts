@@ -5,7 +5,7 @@ import type { SharedState } from '../../cluster/state/index.ts'
 import type { Drains } from '../../balancer/drain/index.ts'
 import type { BalancerView, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { OwnService, Replica } from '../placement/index.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import {
   replicaNumber,
   type ServiceSpec,
@@ -23,7 +23,7 @@ export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['
 interface ServiceDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags

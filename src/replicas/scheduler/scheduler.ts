@@ -31,7 +31,7 @@ import {
 } from '../placement/index.ts'
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
-import type { Engine } from '../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
 import { CompleteDeploys } from './deploy-numbers.ts'
 import { InTraffic } from './in-traffic.ts'
@@ -43,7 +43,7 @@ import { toSentence } from './sentences.ts'
 interface SchedulerDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly peers: Peers
   readonly state: SharedState
   readonly supervisor: Supervisor

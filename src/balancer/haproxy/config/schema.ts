@@ -19,7 +19,7 @@ import {
   orNull,
   unquotedPath,
 } from '../../../base/tools/schema.ts'
-import { enginesIn, from, poolScale } from '../../pool/schema.ts'
+import { orchestratorsIn, from, poolScale } from '../../pool/schema.ts'
 import { SECTIONS } from './sections.ts'
 
 const mode = z.enum(['http', 'tcp'], 'takes http or tcp')
@@ -165,7 +165,7 @@ const pool = settings({
       'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
     ),
   scale: orNull(poolScale).describe(
-    'Lets an engine or a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
+    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
   ),
   outliers: flag
     .default(true)
@@ -598,13 +598,13 @@ function completePool(
       ['scale'],
       'needs "concurrency", because no agent measures these replicas. Write workers × threads of one replica, or about 3 for an event loop',
     )
-  const engines = enginesIn(given.from)
-  if (scale !== null && scale.command === undefined && engines.length !== 1)
+  const orchestrators = orchestratorsIn(given.from)
+  if (scale !== null && scale.command === undefined && orchestrators.length !== 1)
     report(
       ['scale'],
-      engines.length === 0
+      orchestrators.length === 0
         ? '"command" is missing. Only a pool from swarm, nomad or kubernetes needs none, or one from consul with nomad_job'
-        : `needs "command", because the pool has several engines: ${engines.join(', ')}`,
+        : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
     )
   // Connections to databases or mail servers are often silent for a long time.
   const serverMs = given.timeouts.server ?? (isTcp ? HOUR_MS : 30_000)

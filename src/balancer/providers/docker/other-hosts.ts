@@ -3,14 +3,14 @@ import { Listeners, type Log, messageOf, StateFile } from '../../../base/tools/i
 import { isHostLocal } from '../../../cluster/tags/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { HostContainers, type MemberContainers } from '../../routes/index.ts'
-import type { Engine } from '../../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 
 const Saved = z.array(z.tuple([z.string(), HostContainers]))
 
 /** The containers with labels of the other members, as these have last told them to this balancer. */
 export class OtherHosts {
-  readonly #serf: Pick<Engine, 'local' | 'members'>
+  readonly #serf: Pick<GossipBackend, 'local' | 'members'>
   readonly #file: StateFile<z.output<typeof Saved>>
   readonly #log: Log
   readonly #changes: Listeners
@@ -18,7 +18,7 @@ export class OtherHosts {
   /** Why members cannot be asked, by name. */
   readonly #problems = new Map<string, ProviderAlert>()
 
-  constructor(serf: Pick<Engine, 'local' | 'members'>, path: string, log: Log) {
+  constructor(serf: Pick<GossipBackend, 'local' | 'members'>, path: string, log: Log) {
     this.#serf = serf
     this.#file = new StateFile(path, Saved)
     this.#log = log

@@ -3,7 +3,7 @@ import { mayHaveServers } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, Cause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../../gossip/memberlist/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'
-import { type Engine, isMemberEvent, type SerfEvent } from '../../../gossip/serf/index.ts'
+import { type GossipBackend, isMemberEvent, type SerfEvent } from '../../../gossip/serf/index.ts'
 import type { Provider, ServerList } from '../provider.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import { MemberPings } from './member-pings.ts'
@@ -12,7 +12,7 @@ import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
 interface GossipDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<Engine, 'local' | 'members' | 'onChange' | 'onEvent'>
+  readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange' | 'onEvent'>
   /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
   readonly loopbackOf?: LoopbackOf

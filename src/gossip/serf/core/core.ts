@@ -4,7 +4,7 @@ import { BroadcastQueue, type Member, retransmitLimit } from '../../memberlist/i
 import { type Coordinate, decodePingPayload, encodePingPayload } from './coordinate.ts'
 import { Coordinates } from './coordinates.ts'
 import { type SerfEffect, warning } from '../effects.ts'
-import type { SerfState } from '../engine.ts'
+import type { SerfState } from '../gossip-backend.ts'
 import { isKeyQuery } from '../keys/key-query.ts'
 import { LamportClock, type LTime, LTIME_MAX } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'

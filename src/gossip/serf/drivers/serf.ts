@@ -17,12 +17,12 @@ import type { SerfCore } from '../core/core.ts'
 import type { QueryAnswer, ReceivedQuery, SerfEffect } from '../effects.ts'
 import type {
   DirectOptions,
-  Engine,
+  GossipBackend,
   JoinOptions,
   QueryParams,
   SerfState,
   SerfAlert,
-} from '../engine.ts'
+} from '../gossip-backend.ts'
 import { BroadcastTimeoutError, SerfStateError } from '../errors.ts'
 import type { ConflictLostEvent, QueryEvent, SerfEvent } from '../events.ts'
 import { type KeyOperation, KeyRequests } from '../keys/key-requests.ts'
@@ -45,7 +45,7 @@ const CONFLICT_SHOWN_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
 
 /** A running agent. `startSerf` creates it. */
-export class Serf implements Engine {
+export class Serf implements GossipBackend {
   readonly coalescesEvents = false
   readonly #config: CompleteSerfConfig
   readonly #deps: Deps

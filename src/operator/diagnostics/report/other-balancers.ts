@@ -3,13 +3,13 @@ import type { BalancerView, Summary } from '../../../cluster/api/index.ts'
 import { type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import type { Engine } from '../../../gossip/serf/index.ts'
+import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import { statusOf } from './impact.ts'
 import type { Notified } from './notifier.ts'
 import { type NamedImpact, summaryOf } from './summary.ts'
 
 interface Deps {
-  readonly serf: Pick<Engine, 'local' | 'members'>
+  readonly serf: Pick<GossipBackend, 'local' | 'members'>
   readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
   readonly clock: Clock
 }

@@ -28,7 +28,7 @@ export class FirstNumber {
     return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
-  /** Takes the number of replicas that an engine has told. Only the other balancers may still be unknown then. */
+  /** Takes the number of replicas that an orchestrator has told. Only the other balancers may still be unknown then. */
   take(replicas: number, nowMs: number): void {
     this.#number = replicas
     this.#endMs = Math.min(this.#endMs, nowMs + QUIET_MS)

@@ -16,11 +16,11 @@ import type { BalancerStatus, ServerStatus } from '../../../balancer/haproxy/ind
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { PoolScale } from '../../../balancer/pool/schema.ts'
 import type { Workload } from '../../../balancer/providers/index.ts'
-import type { Engine, SerfMember } from '../../../gossip/serf/index.ts'
+import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
 import type { ScalingAlert } from '../sentences.ts'
-import { EngineOrchestrator } from './engine.ts'
+import { WorkloadOrchestrator } from './workload-orchestrator.ts'
 import { FirstNumber } from './first-number.ts'
 import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
@@ -31,7 +31,7 @@ const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 interface OrchestrationDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<Engine, 'members' | 'local'>
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly eventLog: Pick<EventLog, 'append'>
   readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
@@ -41,7 +41,7 @@ interface OrchestrationDeps {
   readonly onSettings: (listener: () => void) => () => void
   readonly status: () => Pick<BalancerStatus, 'pools'>
   readonly orchestratorOf: (pool: string, command: string) => Orchestrator
-  /** Returns the workload of the pool's engine, as soon as its provider runs. */
+  /** Returns the workload of the pool's orchestrator, as soon as its provider runs. */
   readonly workloadOf: (pool: string) => Workload | undefined
   /** The file that keeps the numbers for the next agent. */
   readonly path: string
@@ -52,10 +52,10 @@ interface Pool {
   scale: PoolScale
   readonly first: FirstNumber
   readonly calls: PoolCalls
-  /** The orchestrator for a container engine. It is undefined if the pool has `scale.command`. */
-  engine?: EngineOrchestrator | undefined
-  /** The engine's number at the last pass. */
-  engineReplicas?: number | undefined
+  /** The orchestrator for a container orchestrator. It is undefined if the pool has `scale.command`. */
+  orchestrator?: WorkloadOrchestrator | undefined
+  /** The orchestrator's number at the last pass. */
+  orchestratorReplicas?: number | undefined
 }
 
 const PASS_MS = 500
@@ -103,7 +103,7 @@ export class Orchestration {
   alerts(): ScalingAlert[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#pools.values()].flatMap(
-      ({ calls, engine }) => engine?.alert(calls.desired) ?? calls.alert(nowMs) ?? [],
+      ({ calls, orchestrator }) => orchestrator?.alert(calls.desired) ?? calls.alert(nowMs) ?? [],
     )
   }
 
@@ -112,7 +112,7 @@ export class Orchestration {
     this.#timer.stop()
     for (const call of this.#running.keys()) call.abort('killed, because the agent ends')
     await Promise.all([...this.#running.values(), this.#written])
-    for (const { engine } of this.#pools.values()) engine?.stop()
+    for (const { orchestrator } of this.#pools.values()) orchestrator?.stop()
     this.#pools.clear()
     this.#announce()
   }
@@ -137,9 +137,9 @@ export class Orchestration {
 
   #configure(nowMs: number): void {
     const settings = this.#deps.pools()
-    for (const [name, { engine }] of this.#pools) {
+    for (const [name, { orchestrator }] of this.#pools) {
       if (settings[name]?.scale) continue
-      engine?.stop()
+      orchestrator?.stop()
       this.#pools.delete(name)
     }
     for (const [name, { scale }] of Object.entries(settings)) {
@@ -154,26 +154,26 @@ export class Orchestration {
         pool.calls.reset()
       pool.scale = scale
       this.#pools.set(name, pool)
-      this.#followEngine(pool, nowMs)
+      this.#followOrchestrator(pool, nowMs)
     }
   }
 
-  #followEngine(pool: Pool, nowMs: number): void {
+  #followOrchestrator(pool: Pool, nowMs: number): void {
     const { clock, scaling, overrides, workloadOf } = this.#deps
     const { name, scale, first, calls } = pool
     const workload = scale.command === undefined ? workloadOf(name) : undefined
-    if (workload !== pool.engine?.workload) {
-      pool.engine?.stop()
-      pool.engine = workload && new EngineOrchestrator(workload, name, clock)
-      pool.engineReplicas = undefined
+    if (workload !== pool.orchestrator?.workload) {
+      pool.orchestrator?.stop()
+      pool.orchestrator = workload && new WorkloadOrchestrator(workload, name, clock)
+      pool.orchestratorReplicas = undefined
       calls.reset()
     }
-    const { engine, engineReplicas: before } = pool
-    engine?.look()
-    if (!calls.isCaller) engine?.yieldTurn()
-    if (engine?.state === undefined) return
-    const { replicas, autoscaler } = engine.state
-    pool.engineReplicas = replicas
+    const { orchestrator, orchestratorReplicas: before } = pool
+    orchestrator?.look()
+    if (!calls.isCaller) orchestrator?.yieldTurn()
+    if (orchestrator?.state === undefined) return
+    const { replicas, autoscaler } = orchestrator.state
+    pool.orchestratorReplicas = replicas
     if (before === undefined) first.take(replicas, nowMs)
     // Replicas that somebody else has started stay for `down_after`, as those do that the traffic has needed.
     const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
@@ -188,8 +188,8 @@ export class Orchestration {
     const statuses = status().pools
     const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
     for (const pool of this.#pools.values()) {
-      const { name, scale, first, calls, engine } = pool
-      if (!canCall(pool) || (engine !== undefined && !first.isFound(nowMs))) continue
+      const { name, scale, first, calls, orchestrator } = pool
+      if (!canCall(pool) || (orchestrator !== undefined && !first.isFound(nowMs))) continue
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isFound(nowMs)) {
         const living = all.filter(server => isPresent(server) || server.state === 'entering')
@@ -206,8 +206,8 @@ export class Orchestration {
       const desired = Math.min(overrides.get(name) ?? wanted, scale.max)
       numbers.set(name, desired)
       const view = { desired, servers: all.filter(isPresent).length, others: callersOf(others, name) }
-      const told = engine?.state && { ...engine.state, isHeld: engine.isHeld }
-      if (calls.decide({ ...view, engine: told }, nowMs)) this.#begin(pool, desired, view.servers)
+      const told = orchestrator?.state && { ...orchestrator.state, isHeld: orchestrator.isHeld }
+      if (calls.decide({ ...view, orchestrator: told }, nowMs)) this.#begin(pool, desired, view.servers)
     }
     this.#save(numbers)
   }
@@ -220,17 +220,22 @@ export class Orchestration {
 
   async #call(pool: Pool, replicas: number, servers: number, abort: AbortController): Promise<void> {
     const { clock, log, eventLog, orchestratorOf } = this.#deps
-    const { name, scale, calls, engine } = pool
-    const orchestrator = engine ?? orchestratorOf(name, scale.command ?? '')
-    const actor = engine === undefined ? 'scale.command' : 'scale'
+    const { name, scale, calls, orchestrator } = pool
+    const target = orchestrator ?? orchestratorOf(name, scale.command ?? '')
+    const actor = orchestrator === undefined ? 'scale.command' : 'scale'
     const beganMs = clock.nowMs()
     const limit = clock.after(scale.timeout, () =>
       abort.abort(`killed after ${formatAge(scale.timeout)}, its scale.timeout`),
     )
-    const problem = await orchestrator.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
+    const problem = await target.scaleTo(replicas, abort.signal).then(() => undefined, messageOf)
     limit.cancel()
     calls.ended(replicas, problem, clock.nowMs())
-    if (problem === undefined && engine?.isHeld === true && engine.state?.replicas !== replicas) return // nothing was set
+    if (
+      problem === undefined &&
+      orchestrator?.isHeld === true &&
+      orchestrator.state?.replicas !== replicas
+    )
+      return // nothing was set
     eventLog.append({
       kind: 'command',
       actor,
@@ -241,9 +246,9 @@ export class Orchestration {
     })
     const about = { pool: name, replicas }
     const [done, failed] =
-      engine === undefined
+      orchestrator === undefined
         ? ['scale.command has run', 'scale.command has failed']
-        : [`${engine.state?.name} is scaled`, 'the engine has refused the number']
+        : [`${orchestrator.state?.name} is scaled`, 'the orchestrator has refused the number']
     if (problem === undefined) log.info({ ...about, servers }, done)
     else log.warn({ ...about, problem }, `${failed}; the servers that run stay`)
   }
@@ -260,8 +265,8 @@ export class Orchestration {
   }
 }
 
-function canCall({ scale, engine }: Pool): boolean {
-  return scale.command !== undefined || engine?.state !== undefined
+function canCall({ scale, orchestrator }: Pool): boolean {
+  return scale.command !== undefined || orchestrator?.state !== undefined
 }
 
 function wantedBy({ tags }: SerfMember, pool: string): number {

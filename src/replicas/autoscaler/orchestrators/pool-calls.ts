@@ -10,8 +10,8 @@ export interface PoolView {
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
   readonly others: readonly Caller[]
-  /** The engine's own number of replicas, if the orchestrator is an engine. `isHeld`: no call may be made now. */
-  readonly engine?:
+  /** The orchestrator's own number of replicas, if the orchestrator is an orchestrator. `isHeld`: no call may be made now. */
+  readonly orchestrator?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
     | undefined
 }
@@ -65,7 +65,7 @@ export class PoolCalls {
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
     this.#schedule.observe(view.desired, view.servers, nowMs)
-    const isMissing = view.servers < (view.engine?.replicas ?? view.desired)
+    const isMissing = view.servers < (view.orchestrator?.replicas ?? view.desired)
     this.#missingSinceMs = isMissing ? (this.#missingSinceMs ?? nowMs) : undefined
     if (this.#isCalling) return false
     const caller = this.#caller()
@@ -78,10 +78,10 @@ export class PoolCalls {
     }
     this.#callerSinceMs ??= nowMs
     if (nowMs - this.#callerSinceMs < TAKEOVER_MS) return false
-    if (view.engine !== undefined) {
-      // An engine replaces lost replicas itself. Only its number counts.
-      if (view.engine.replicas === view.desired) this.#lastFailure = undefined
-      if (view.engine.isHeld || view.engine.replicas === view.desired) return false
+    if (view.orchestrator !== undefined) {
+      // An orchestrator replaces lost replicas itself. Only its number counts.
+      if (view.orchestrator.replicas === view.desired) this.#lastFailure = undefined
+      if (view.orchestrator.isHeld || view.orchestrator.replicas === view.desired) return false
       this.#schedule.forgetSuccess()
     }
     if (!this.#schedule.isDue(nowMs)) return false
@@ -109,18 +109,26 @@ export class PoolCalls {
   alert(nowMs: number): ScalingAlert | undefined {
     const pool = this.#pool
     const about = { pool, caller: this.#caller().name }
-    const { desired, servers, engine } = this.#view
+    const { desired, servers, orchestrator } = this.#view
     if (this.#lastFailure !== undefined && nowMs - this.#lastFailure.atMs < OLD_FAILURE_MS) {
       const { replicas, problem } = this.#lastFailure
-      if (engine !== undefined) return { code: 'scale-engine-fails', pool, problem }
+      if (orchestrator !== undefined) return { code: 'scale-orchestrator-fails', pool, problem }
       return { code: 'scale-command-failed', ...about, replicas, problem }
     }
     const forMs = nowMs - (this.#missingSinceMs ?? nowMs)
     if (forMs < MISSING_MS_MAX) return undefined
-    if (engine === undefined)
+    if (orchestrator === undefined)
       return { code: 'scale-servers-missing', ...about, replicas: desired, servers, forMs }
-    const { name: workload, replicas } = engine
-    return { code: 'scale-engine-missing', pool, workload, replicas, wanted: desired, servers, forMs }
+    const { name: workload, replicas } = orchestrator
+    return {
+      code: 'scale-orchestrator-missing',
+      pool,
+      workload,
+      replicas,
+      wanted: desired,
+      servers,
+      forMs,
+    }
   }
 
   #caller(): Caller {

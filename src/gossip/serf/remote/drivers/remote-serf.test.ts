@@ -104,5 +104,5 @@ test('listeners get a reap once, even if its event arrives after the member list
 test('the start fails if the agent has another name than expected', async () => {
   const { rpc } = await agent()
   const start = startRemoteSerf({ rpc, name: 'web-1', tags: {} }, deps)
-  await expect(start).rejects.toMatchObject({ code: 'SERF_ENGINE_NAME' })
+  await expect(start).rejects.toMatchObject({ code: 'SERF_AGENT_NAME' })
 })

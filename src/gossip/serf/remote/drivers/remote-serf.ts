@@ -11,8 +11,14 @@ import {
 } from '../../../../base/tools/index.ts'
 import type { JoinResult } from '../../../memberlist/index.ts'
 import type { QueryAnswer } from '../../effects.ts'
-import type { Engine, JoinOptions, QueryParams, SerfState, SerfAlert } from '../../engine.ts'
-import { EngineNameError, SerfStateError } from '../../errors.ts'
+import type {
+  GossipBackend,
+  JoinOptions,
+  QueryParams,
+  SerfState,
+  SerfAlert,
+} from '../../gossip-backend.ts'
+import { SerfNameError, SerfStateError } from '../../errors.ts'
 import type { SerfEvent } from '../../events.ts'
 import type { SerfMember } from '../../member.ts'
 import { MemberView } from '../member-view.ts'
@@ -48,7 +54,7 @@ const QUERY_TIMEOUT_MS = 15_000
  * Uses the real Serf agent on this host over RPC. Resolves when this agent answers. If the
  * connection is lost later, the last known members stay in use. When the agent answers again,
  * listeners get the events that they have missed.
- * @throws EngineNameError if the agent's name is not `config.name`
+ * @throws SerfNameError if the agent's name is not `config.name`
  * @throws SerfStateError or the signal's reason after an abort
  */
 export async function startRemoteSerf(
@@ -72,7 +78,7 @@ export async function startRemoteSerf(
   }
 }
 
-class RemoteSerf implements Engine {
+class RemoteSerf implements GossipBackend {
   readonly coalescesEvents = true
   readonly #config: RemoteSerfConfig
   readonly #deps: Omit<Deps, 'random'>
@@ -239,7 +245,7 @@ class RemoteSerf implements Engine {
         pauses = 0
         await this.#handleEvents(client)
       } catch (failure) {
-        if (failure instanceof EngineNameError) this.#connected.reject(failure)
+        if (failure instanceof SerfNameError) this.#connected.reject(failure)
         const sentence =
           'the Serf agent does not answer; trying again, using the last known members meanwhile'
         if (!signal.aborted && !hasWarned)
@@ -260,7 +266,7 @@ class RemoteSerf implements Engine {
     const stats = await client.stats()
     const name = stats['agent']?.['name'] ?? ''
     this.#name ??= name
-    if (this.#name !== name) throw new EngineNameError(name, this.#name)
+    if (this.#name !== name) throw new SerfNameError(name, this.#name)
     this.#stats = stats['serf'] ?? {}
   }
 

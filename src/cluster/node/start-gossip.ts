@@ -9,7 +9,7 @@ import {
 } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
 import {
-  type Engine,
+  type GossipBackend,
   type Serf,
   type SerfConfig,
   startRemoteSerf,
@@ -39,19 +39,19 @@ class AddressGoneError extends MusterError {
  * `keyring`: the current ring keys, undefined without any. Beside a real Serf agent, they protect only the requests between agents
  * @throws the errors of `startSerf` and `startRemoteSerf`
  */
-export async function startEngine(
+export async function startGossipBackend(
   config: PlacedSettings,
   tags: Record<string, string>,
   deps: Deps,
   scope: Scope,
   signal: AbortSignal,
 ): Promise<{
-  readonly serf: Engine
+  readonly serf: GossipBackend
   readonly gossip: Serf | undefined
   readonly keyring: Keyring | undefined
 }> {
   const { engine, rpc, rpc_auth: authKey } = config.cluster
-  // With the engine `serf`, `rpc` is never false, but the compiler does not know that.
+  // With `engine: serf`, `rpc` is never false, but the compiler does not know that.
   if (engine === 'muster' || rpc === false) {
     for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
     const serfConfig = serfConfigOf(config, tags)

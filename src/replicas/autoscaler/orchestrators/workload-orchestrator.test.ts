@@ -1,12 +1,12 @@
-/** The decisions about an engine. test/slow has the real engines. */
+/** The decisions about an orchestrator. test/slow has the real orchestrators. */
 import { expect, test } from 'vitest'
 import { systemClock } from '../../../base/tools/index.ts'
 import type { WorkloadState } from '../../../balancer/providers/index.ts'
-import { EngineOrchestrator } from './engine.ts'
+import { WorkloadOrchestrator } from './workload-orchestrator.ts'
 
 const { signal } = new AbortController()
 
-function engineWith(first: Partial<WorkloadState> = {}) {
+function orchestratorWith(first: Partial<WorkloadState> = {}) {
   const world = { state: { name: 'service web', replicas: 2, ...first } as WorkloadState, nowMs: 0 }
   const workload = {
     observe: () => Promise.resolve(world.state),
@@ -16,16 +16,16 @@ function engineWith(first: Partial<WorkloadState> = {}) {
     },
   }
   const clock = { ...systemClock, nowMs: () => world.nowMs }
-  return { world, engine: new EngineOrchestrator(workload, 'web', clock) }
+  return { world, orchestrator: new WorkloadOrchestrator(workload, 'web', clock) }
 }
 
 test.each([
-  [{ autoscaler: 'an autoscaler' }, 'scale-engine-taken'],
-  [{ deployment: 'a rolling update' }, 'scale-engine-waits'],
+  [{ autoscaler: 'an autoscaler' }, 'scale-orchestrator-taken'],
+  [{ deployment: 'a rolling update' }, 'scale-orchestrator-waits'],
 ])('no number is set against %o', async (state, code) => {
-  const { world, engine } = engineWith(state)
-  await engine.scaleTo(5, signal)
-  expect([world.state.replicas, engine.alert(5)?.code]).toEqual([2, code])
+  const { world, orchestrator } = orchestratorWith(state)
+  await orchestrator.scaleTo(5, signal)
+  expect([world.state.replicas, orchestrator.alert(5)?.code]).toEqual([2, code])
 })
 
 test.each([
@@ -34,26 +34,26 @@ test.each([
 ])(
   'a tool that puts its own number back after %d ms leaves %d replicas after the fourth call',
   async (afterMs, replicas) => {
-    const { world, engine } = engineWith()
+    const { world, orchestrator } = orchestratorWith()
     for (let call = 0; call < 4; call++) {
       world.nowMs += afterMs
       world.state = { ...world.state, replicas: 2 }
-      await engine.scaleTo(5, signal)
+      await orchestrator.scaleTo(5, signal)
     }
     expect(world.state.replicas).toBe(replicas)
     world.nowMs += 600_000
-    await engine.scaleTo(5, signal)
+    await orchestrator.scaleTo(5, signal)
     expect(world.state.replicas).toBe(5)
   },
 )
 
 test('changes by hand between calls that hold are no fight', async () => {
-  const { world, engine } = engineWith()
+  const { world, orchestrator } = orchestratorWith()
   for (let round = 0; round < 4; round++) {
-    await engine.scaleTo(5, signal)
-    await engine.scaleTo(4, signal)
+    await orchestrator.scaleTo(5, signal)
+    await orchestrator.scaleTo(4, signal)
     world.state = { ...world.state, replicas: 9 }
   }
-  await engine.scaleTo(50, signal)
+  await orchestrator.scaleTo(50, signal)
   expect(world.state.replicas).toBe(50)
 })

@@ -4,7 +4,7 @@ import type { ScalingAlert } from '../sentences.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000
-/** The number of failed reads of the engine that raise no alert. One may fail, for example while the engine elects a leader. */
+/** The number of failed reads of the orchestrator that raise no alert. One may fail, for example while the orchestrator elects a leader. */
 const QUIET_FAILURES = 1
 /** Argo CD and Flux put their number back within this time. A later change is a deploy, or an operator. */
 const REVERT_MS = 180_000
@@ -15,7 +15,7 @@ const COOLDOWN_MS = 600_000
  * Sets the replicas of one pool in Swarm, Nomad or Kubernetes. It sets none while another autoscaler has them, while a
  * deployment runs, or after somebody has undone three calls in a row.
  */
-export class EngineOrchestrator implements Orchestrator {
+export class WorkloadOrchestrator implements Orchestrator {
   readonly workload: Workload
   readonly #pool: string
   readonly #clock: Clock
@@ -23,7 +23,7 @@ export class EngineOrchestrator implements Orchestrator {
   #state: WorkloadState | undefined
   #failures = 0
   #problem = ''
-  /** The time at which the engine's replicas are read next. It is infinite during a read. */
+  /** The time at which the orchestrator's replicas are read next. It is infinite during a read. */
   #lookAtMs = 0
   /** Counts the calls that have ended. A read that has begun before a call ended may return the old number. */
   #calls = 0
@@ -37,7 +37,7 @@ export class EngineOrchestrator implements Orchestrator {
     this.#clock = clock
   }
 
-  /** Undefined while the engine does not answer. */
+  /** Undefined while the orchestrator does not answer. */
   get state(): WorkloadState | undefined {
     return this.#state
   }
@@ -48,7 +48,7 @@ export class EngineOrchestrator implements Orchestrator {
     return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#cooldownUntilMs
   }
 
-  /** Asks the engine in the background, if that is due. */
+  /** Asks the orchestrator in the background, if that is due. */
   look(): void {
     if (this.#clock.nowMs() < this.#lookAtMs) return
     this.#lookAtMs = Number.POSITIVE_INFINITY
@@ -80,13 +80,15 @@ export class EngineOrchestrator implements Orchestrator {
   alert(wanted: number): ScalingAlert | undefined {
     const pool = this.#pool
     if (this.#failures > QUIET_FAILURES)
-      return { code: 'scale-engine-fails', pool, problem: this.#problem }
+      return { code: 'scale-orchestrator-fails', pool, problem: this.#problem }
     if (this.#state === undefined || !this.isHeld) return undefined
     const { name: workload, replicas, autoscaler, deployment } = this.#state
     const about = { pool, workload, replicas, wanted }
-    if (autoscaler !== undefined) return { code: 'scale-engine-taken', ...about, by: autoscaler }
-    if (deployment === undefined) return { code: 'scale-engine-undone', ...about }
-    return wanted === replicas ? undefined : { code: 'scale-engine-waits', ...about, by: deployment }
+    if (autoscaler !== undefined) return { code: 'scale-orchestrator-taken', ...about, by: autoscaler }
+    if (deployment === undefined) return { code: 'scale-orchestrator-undone', ...about }
+    return wanted === replicas
+      ? undefined
+      : { code: 'scale-orchestrator-waits', ...about, by: deployment }
   }
 
   stop(): void {

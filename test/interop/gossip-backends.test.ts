@@ -1,7 +1,7 @@
 import { describe, test } from 'vitest'
 import { Scope, seededRandom, silentLog, systemClock } from '../../src/base/tools/index.ts'
 import { startRemoteSerf, startSerf } from '../../src/gossip/serf/index.ts'
-import { type EnginePair, engineConformance } from '../support/index.ts'
+import { type BackendPair, gossipConformance } from '../support/index.ts'
 import { members } from '../../lab/harness/members.ts'
 import { Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
@@ -9,7 +9,7 @@ import { eventually } from '../../lab/harness/wait.ts'
 const deps = { clock: systemClock, random: seededRandom(3), log: silentLog }
 const tags = { role: 'web' }
 
-async function embedded(scope: Scope): Promise<EnginePair> {
+async function embedded(scope: Scope): Promise<BackendPair> {
   const start = async (name: string) => {
     const bind = { ip: '127.0.0.1', port: 0 }
     return scope.use(await startSerf({ name, bind, profile: 'local', tags }, deps))
@@ -19,7 +19,7 @@ async function embedded(scope: Scope): Promise<EnginePair> {
   return { self, other, crashOther: () => other.stop() }
 }
 
-async function remote(scope: Scope): Promise<EnginePair> {
+async function remote(scope: Scope): Promise<BackendPair> {
   const ring = scope.use(Tier.ofAgents('-profile=local'))
   const first = await ring.start('serf', 'one', 1)
   const second = await ring.start('serf', 'other', 2, [`-join=${first.address}`])
@@ -38,14 +38,14 @@ async function remote(scope: Scope): Promise<EnginePair> {
   }
 }
 
-const engines = {
+const backends = {
   'our own gossip': embedded,
   'a real Serf agent over its RPC': remote,
 }
 
-for (const [name, start] of Object.entries(engines)) {
-  describe(`the engine ${name}`, () => {
-    for (const { title, run } of engineConformance) {
+for (const [name, start] of Object.entries(backends)) {
+  describe(`the gossip backend ${name}`, () => {
+    for (const { title, run } of gossipConformance) {
       test.concurrent(title, async () => {
         await using scope = new Scope()
         await run(await start(scope))

@@ -1,11 +1,11 @@
 import { assert, sleep, systemClock } from '../../src/base/tools/index.ts'
-import type { Engine, SerfEvent, SerfMember } from '../../src/gossip/serf/index.ts'
+import type { GossipBackend, SerfEvent, SerfMember } from '../../src/gossip/serf/index.ts'
 import { until } from '../../lab/harness/wait.ts'
 
-/** Two engines that know each other, both with the tag `role=web`. */
-export interface EnginePair {
-  readonly self: Engine
-  readonly other: Engine
+/** Two gossip backends that know each other, both with the tag `role=web`. */
+export interface BackendPair {
+  readonly self: GossipBackend
+  readonly other: GossipBackend
   /** Ends the agent behind `other` without a leave, as a crash does. */
   readonly crashOther: () => Promise<void>
 }
@@ -13,13 +13,13 @@ export interface EnginePair {
 export interface ConformanceCase {
   readonly title: string
   /** @throws AssertionError */
-  readonly run: (pair: EnginePair) => Promise<void>
+  readonly run: (pair: BackendPair) => Promise<void>
 }
 
 /** Longer than Serf's suspicion in a cluster of two plus its coalesce period. */
 
-/** The tests that every engine must pass. */
-export const engineConformance: readonly ConformanceCase[] = [
+/** The tests that every gossip backend must pass. */
+export const gossipConformance: readonly ConformanceCase[] = [
   { title: 'each sees both alive, with their tags', run: seesBoth },
   {
     title: 'new tags replace those set before, in the other view too, and both are told of a change',
@@ -33,21 +33,21 @@ export const engineConformance: readonly ConformanceCase[] = [
   { title: 'stopping twice is stopping once', run: stopsOnce },
 ]
 
-async function seesBoth({ self, other }: EnginePair): Promise<void> {
-  for (const engine of [self, other]) {
-    assert(engine.state() === 'alive', 'an engine that runs is alive')
-    assert(engine.tags()['role'] === 'web', 'own tags hold')
+async function seesBoth({ self, other }: BackendPair): Promise<void> {
+  for (const backend of [self, other]) {
+    assert(backend.state() === 'alive', 'a gossip backend that runs is alive')
+    assert(backend.tags()['role'] === 'web', 'own tags hold')
     const isComplete = ({ status, tags }: SerfMember) => status === 'alive' && tags['role'] === 'web'
     await until(
-      () => engine.members().filter(isComplete).length === 2,
+      () => backend.members().filter(isComplete).length === 2,
       'both are alive, with their tags',
     )
   }
 }
 
-async function tagsTravel({ self, other }: EnginePair): Promise<void> {
+async function tagsTravel({ self, other }: BackendPair): Promise<void> {
   let changes = 0
-  const ends = [self, other].map(engine => engine.onChange(() => void changes++))
+  const ends = [self, other].map(backend => backend.onChange(() => void changes++))
   await self.setTags({ role: 'web', 'pool.web': '3000' }, { directTo: [other.local().name] })
   await until(() => tagsOf(other, self)['pool.web'] === '3000', 'the new tag is seen')
   await self.setTags({ 'pool.web': '' })
@@ -59,7 +59,7 @@ async function tagsTravel({ self, other }: EnginePair): Promise<void> {
   for (const end of ends) end()
 }
 
-async function eventsArrive({ self, other }: EnginePair): Promise<void> {
+async function eventsArrive({ self, other }: BackendPair): Promise<void> {
   const seen: SerfEvent[] = []
   const end = other.onEvent(event => void seen.push(event))
   await self.userEvent('deploy', Buffer.from('v1'), false)
@@ -74,7 +74,7 @@ async function eventsArrive({ self, other }: EnginePair): Promise<void> {
   end()
 }
 
-async function queriesAreAnswered({ self, other }: EnginePair): Promise<void> {
+async function queriesAreAnswered({ self, other }: BackendPair): Promise<void> {
   const end = other.onEvent(event => {
     if (event.kind === 'query' && event.name === 'load') void event.respond(Buffer.from('0.5'))
   })
@@ -91,12 +91,12 @@ async function queriesAreAnswered({ self, other }: EnginePair): Promise<void> {
   end()
 }
 
-async function joinReports({ self }: EnginePair): Promise<void> {
+async function joinReports({ self }: BackendPair): Promise<void> {
   const { contacted, errors } = await self.join(['127.0.0.1:9'])
   assert(contacted === 0 && errors.length > 0, 'who did not answer is in the result')
 }
 
-async function leaveTakesOut({ self, other }: EnginePair): Promise<void> {
+async function leaveTakesOut({ self, other }: BackendPair): Promise<void> {
   const { name } = other.local()
   await other.leave()
   const isOut = () =>
@@ -106,7 +106,7 @@ async function leaveTakesOut({ self, other }: EnginePair): Promise<void> {
   await until(isOut, 'its tags are gone, or it is')
 }
 
-async function crashFails({ self, other, crashOther }: EnginePair): Promise<void> {
+async function crashFails({ self, other, crashOther }: BackendPair): Promise<void> {
   const { name } = other.local()
   const failed: string[] = []
   const end = self.onEvent(event => {
@@ -119,12 +119,12 @@ async function crashFails({ self, other, crashOther }: EnginePair): Promise<void
   end()
 }
 
-async function stopsOnce({ self }: EnginePair): Promise<void> {
+async function stopsOnce({ self }: BackendPair): Promise<void> {
   await Promise.all([self.stop(), self.stop()])
   assert(self.state() === 'shutdown', 'it is down')
 }
 
-function tagsOf(viewer: Engine, subject: Engine): Readonly<Record<string, string>> {
+function tagsOf(viewer: GossipBackend, subject: GossipBackend): Readonly<Record<string, string>> {
   const { name } = subject.local()
   return viewer.members().find(member => member.name === name)?.tags ?? {}
 }

@@ -27,10 +27,10 @@ export type SerfAlert =
   | { readonly code: 'serf-silent'; readonly address: string }
 
 /**
- * The Muster agent's access to the cluster of all nodes. There are two engines: our own
+ * The Muster agent's access to the cluster of all nodes. There are two gossip backends: our own
  * gossip (`startSerf`), and a real Serf agent on this host (`startRemoteSerf`).
  */
-export interface Engine extends AsyncDisposable {
+export interface GossipBackend extends AsyncDisposable {
   /** True if member events arrive in batches, seconds late, as from a real Serf agent. */
   readonly coalescesEvents: boolean
   state(): SerfState
