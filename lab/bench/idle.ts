@@ -1,4 +1,4 @@
-/** Measures an idle agent in clusters of three sizes. */
+/** Measures an idle agent in rings of three sizes. */
 import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -9,7 +9,7 @@ import { MeasuredRing } from './ring.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]
-/** Measured agents of each make, as far as the cluster has members; the rest is Serf's. */
+/** Measured agents of each make, as far as the ring has members; the rest is Serf's. */
 const MEASURED = 2
 /** About 30 s after its start, Node shrinks its heap once. This takes 100 ms of processor time. */
 const SETTLE_MS = 45_000
@@ -25,11 +25,11 @@ interface IdleCost {
 
 export async function idleTable(bench: Bench): Promise<void> {
   for (const size of SIZES) {
-    bench.note(`a cluster of ${size}`)
-    print(`an idle agent in a cluster of ${size}, ${MEASURE_MS / 1_000} s`, await costsIn(size, bench))
+    bench.note(`a ring of ${size}`)
+    print(`an idle agent in a ring of ${size}, ${MEASURE_MS / 1_000} s`, await costsIn(size, bench))
   }
   const [size = 3] = SIZES
-  bench.note(`a cluster of ${size}, with the Node of the Debian package`)
+  bench.note(`a ring of ${size}, with the Node of the Debian package`)
   const costs = await costsIn(size, bench, packagedNode())
   print(`… of ${size}, with the Debian package's Node`, costs)
 }
@@ -69,7 +69,7 @@ async function costsIn(size: number, bench: Bench, node?: string): Promise<Costs
   for (const host of hosts.slice(-2 * MEASURED)) ring.hangUp(host) // an agent that is asked has something to do
   await ring.untilWhole(size)
   ring.hangUp()
-  bench.note(`a cluster of ${size}: measuring`)
+  bench.note(`a ring of ${size}: measuring`)
   const costs = await idleCosts([...musters, ...serfs.slice(-MEASURED)])
   await ring.client(size)
   const { alive } = await ring.countsOf(size) // of those who were not asked before, as that costs something

@@ -43,7 +43,7 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: 'Consul and Nomad: new servers and a rolling update, beside Traefik',
     table: registriesTable,
   },
-  idle: { what: 'memory and processor of an idle agent in clusters of 3, 50, 200', table: idleTable },
+  idle: { what: 'memory and processor of an idle agent in rings of 3, 50, 200', table: idleTable },
   'large-pool': {
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
     table: largePoolTable,

@@ -1,7 +1,7 @@
 import type { Random } from '../../src/base/tools/index.ts'
 import { type Host, newKey, type SoakRing } from './ring.ts'
 
-/** Something that happens to the cluster, and how it ends. */
+/** Something that happens to the ring, and how it ends. */
 export interface Fault {
   readonly what: string
   /** Resolves when it has happened. */

@@ -78,18 +78,18 @@ export class Agent {
   }
 
   /**
-   * Drains and stops the services, then leaves the cluster. The agent and HAProxy keep running.
+   * Drains and stops the services, then leaves the ring. The agent and HAProxy keep running.
    */
   async leave(): Promise<void> {
     this.#isLeaving = true
     await this.#parts.components.prepareToLeave(this.#forceStop.signal)
     await this.#parts.services.stopAll({ drain: true, forceStop: this.#forceStop.signal })
     await this.#parts.components.finishWork(this.#forceStop.signal)
-    await this.#leaveCluster()
+    await this.#leaveRing()
   }
 
   /**
-   * Drains and stops services, leaves the cluster and stops HAProxy. A second call kills
+   * Drains and stops services, leaves the ring and stops HAProxy. A second call kills
    * services.
    * @param options.leave false: does not drain or leave, so members see this node fail
    */
@@ -163,7 +163,7 @@ export class Agent {
     await this.#withGracePeriod(restMs, graceOver => components.finishWork(graceOver))
     const logFailure = (failure: unknown) =>
       log.warn({ reason: messageOf(failure) }, 'cannot leave the ring; the agent stops anyway')
-    if (leave) await Promise.race([this.#leaveCluster().catch(logFailure), aborted(signal)])
+    if (leave) await Promise.race([this.#leaveRing().catch(logFailure), aborted(signal)])
     await Promise.race([components.stop('stop'), aborted(signal)])
     // If the signal was aborted, HAProxy may still run.
     const kill = () => supervisor.stop({ timeoutMs: 0 })
@@ -182,7 +182,7 @@ export class Agent {
   }
 
   /** Tells the balancers directly that this node leaves, because gossip takes longer. */
-  async #leaveCluster(): Promise<void> {
+  async #leaveRing(): Promise<void> {
     const { serf } = this.#parts
     await serf.leave({ directTo: otherBalancers(serf) })
   }

@@ -1,6 +1,6 @@
 import { type Deps, type Scope, watchAddress } from '../base/tools/index.ts'
 import type { AgentConfig } from '../config/index.ts'
-import type { ClusterAlert } from '../cluster/node/sentences.ts'
+import type { RingAlert } from '../cluster/node/sentences.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
@@ -17,8 +17,8 @@ export function followAddress(
   ip: string,
   { clock, log, readConfig, restart }: FollowDeps,
   scope: Scope,
-): () => ClusterAlert[] {
-  let alerts: ClusterAlert[] = []
+): () => RingAlert[] {
+  let alerts: RingAlert[] = []
   const onLook = (ips: readonly string[]) => {
     alerts = []
     const present = ips.find(own => !isShared(own, readConfig))

@@ -550,7 +550,7 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   expect(thawed.text).not.toContain('was not applied') // the silence said nothing about the configuration
 })
 
-test.concurrent('muster why explains a node that finds nobody to join, a cluster without a balancer, and a name that two nodes have', async () => {
+test.concurrent('muster why explains a node that finds nobody to join, a ring without a balancer, and a name that two nodes have', async () => {
   await using tier = await Tier.open()
   const alone = own(tier, 'a1', 11)
   expect(await says(alone, undefined, /^a1 is alone: no address in its join list has answered$/)).toBe(

@@ -16,7 +16,7 @@ export interface ConformanceCase {
   readonly run: (pair: BackendPair) => Promise<void>
 }
 
-/** Longer than Serf's suspicion in a cluster of two plus its coalesce period. */
+/** Longer than Serf's suspicion in a ring of two plus its coalesce period. */
 
 /** The tests that every gossip backend must pass. */
 export const gossipConformance: readonly ConformanceCase[] = [

@@ -10,7 +10,7 @@ export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> 
 
 /**
  * Returns everything that a template can use with this configuration, except secrets. The member
- * `example` stands for those of the cluster.
+ * `example` stands for those of the ring.
  */
 export async function templateValues(config: AgentConfig): Promise<unknown> {
   const { exampleData, findWorkerUser } = await import('../../balancer/haproxy/index.ts')

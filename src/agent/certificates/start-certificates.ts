@@ -1,4 +1,4 @@
-/** Connects the module `acme` with the cluster. */
+/** Connects the module `acme` with the ring. */
 import { CertificateFiles, Certificates } from '../../balancer/acme/index.ts'
 import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
@@ -26,7 +26,7 @@ export function acmeHosts({ frontends }: Pick<BalancerSettings, 'frontends'>): s
 }
 
 /**
- * Makes the files of certificates for HAProxy's start. A new balancer first joins the cluster, and copies
+ * Makes the files of certificates for HAProxy's start. A new balancer first joins the ring, and copies
  * the certificates of the others. Nothing is ordered before `Certificates.run`.
  * @throws the system's error if a file cannot be read
  */

@@ -40,7 +40,7 @@ function memberOf(
 }
 
 /** A cluster that says what it is told to. */
-function clusterOf(...members: SerfMember[]) {
+function ringOf(...members: SerfMember[]) {
   let tell: (event: SerfEvent) => void = () => undefined
   const engine = {
     local: () => members[0],
@@ -73,7 +73,7 @@ function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatu
 
 test('the event log has every change of a member, with its previous state and the node that saw it', async () => {
   const writer = await started()
-  const { serf, tell } = clusterOf(memberOf('lb', 'alive'))
+  const { serf, tell } = ringOf(memberOf('lb', 'alive'))
   writer.followMembers(serf, true, scope)
   tell({ kind: 'member-join', members: [memberOf('web-2', 'alive')] })
   tell({ kind: 'member-update', members: [memberOf('web-2', 'alive', { 'pool.web': '3000' })] })
@@ -97,7 +97,7 @@ test('the event log has every change of a member, with its previous state and th
 })
 
 test('the event log shows whether an agent was stopped, handed over, was killed or failed to start', async () => {
-  const { serf } = clusterOf(memberOf('a', 'alive'))
+  const { serf } = ringOf(memberOf('a', 'alive'))
   const run = async (how: (writer: EventLogWriter, own: Scope) => Promise<void> | void) => {
     const own = new Scope()
     const writer = await started(own)

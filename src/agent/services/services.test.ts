@@ -19,7 +19,7 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import { HostServices } from './services.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 
-// Real processes under a real supervisor; the cluster is one balancer that says how many requests
+// Real processes under a real supervisor; the ring is one balancer that says how many requests
 // are left.
 
 const LONG_TIMEOUT = { timeout: 50_000, interval: 20 }
@@ -65,7 +65,7 @@ const log: Log = {
   child: () => log,
 }
 
-function cluster(): { serf: GossipBackend; peers: PeerQueries } {
+function fakeRing(): { serf: GossipBackend; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
   const answerTo = (call: unknown, { phase }: { phase?: string }) => {
     const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
@@ -125,7 +125,7 @@ async function host(
   await started.setServices('configuration', services)
   const eventLog = { append: () => 0 } as unknown as EventLog
   const tags = new NodeTags({}, services, { log, supervisor: started, file: undefined })
-  const parts = { ...deps, ...cluster(), supervisor: started, tags, eventLog }
+  const parts = { ...deps, ...fakeRing(), supervisor: started, tags, eventLog }
   const unready = () => started.services().filter(({ state }) => state !== 'ready')
   await vi.waitFor(
     () => expect([lines().length, unready()]).toEqual([services.length, []]),

@@ -44,7 +44,7 @@ function answerFrom(text: string): ServiceDrainAnswer {
  * Balancers that give these answers, question by question; the last answer stays. `undefined`: the
  * balancer does not answer.
  */
-function cluster(answers: Record<string, readonly (string | undefined)[]>): FakeBalancers {
+function fakeRing(answers: Record<string, readonly (string | undefined)[]>): FakeBalancers {
   const answerOf = ([name, all]: readonly [string, readonly (string | undefined)[]], round: number) => {
     const text = all[Math.min(round, all.length - 1)]
     return text === undefined ? [] : [[name, answerFrom(text)] as const]
@@ -72,7 +72,7 @@ const drain = (
 ) => waitUntilUnused(ask, 'drain', hurriedClock(), signal, options)
 
 test('a drain ends when no balancer has a request or a sticky client left', async () => {
-  const ring = cluster({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
+  const ring = fakeRing({ a: ['3', '1', '0'], b: ['0', '0 1', '0 1', '0 1', '0'] })
   expect(await drain(ring)).toEqual({
     usedBy: new Map(),
     silent: [],
@@ -82,7 +82,7 @@ test('a drain ends when no balancer has a request or a sticky client left', asyn
 })
 
 test('balancers are asked once a second while requests are open, and once more when the time is up', async () => {
-  const ring = cluster({ a: ['12'], b: ['0'] })
+  const ring = fakeRing({ a: ['12'], b: ['0'] })
   expect(await drain(ring, { untilMs: 30_200 })).toMatchObject({
     usedBy: new Map([['a', requests(12)]]),
   })
@@ -90,7 +90,7 @@ test('balancers are asked once a second while requests are open, and once more w
 })
 
 test('when the time is up, the result has the last answer of each balancer', async () => {
-  const ring = cluster({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
+  const ring = fakeRing({ a: ['3'], b: ['0 1', undefined, undefined], c: ['0 0 web 1 1 1'] })
   expect(await drain(ring, { untilMs: 600 })).toEqual({
     usedBy: new Map([
       ['a', requests(3)],
@@ -120,17 +120,17 @@ function silences() {
 
 test('a silent balancer is listed after one second, and the service waits for it until the time is up', async () => {
   const { named, afterQuery } = silences()
-  const ring = cluster({ a: ['0'], b: [undefined] })
+  const ring = fakeRing({ a: ['0'], b: [undefined] })
   const outcome = await drain(ring, { untilMs: 3_000, afterQuery })
   expect(outcome).toMatchObject({ silent: ['b'], usedBy: new Map() })
   expect(named).toEqual([['b']])
 })
 
 test('with `silent: wait` a service waits until silent balancers answer or have failed', async () => {
-  const answering = cluster({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
+  const answering = fakeRing({ a: ['5'], b: [...Array.from({ length: 40 }, () => undefined), '0'] })
   expect(await drain(answering, { untilMs: 1_000, ifSilent: 'wait' })).toMatchObject({ silent: [] })
   expect(answering.rounds).toBe(41)
-  const failing = cluster({ a: ['0'], b: [undefined] })
+  const failing = fakeRing({ a: ['0'], b: [undefined] })
   const { named, afterQuery } = silences()
   const outcome = await drain(failing, {
     untilMs: 1_000,
@@ -149,7 +149,7 @@ test('with `silent: wait` a service waits until silent balancers answer or have 
 })
 
 test('a process may be stopped when two queries in a row find no requests', async () => {
-  const ring = cluster({ a: ['1', '0', '1', '0', '0'], b: ['0'] })
+  const ring = fakeRing({ a: ['1', '0', '1', '0', '0'], b: ['0'] })
   await waitUntilUnused(ring.ask, 'out', hurriedClock(), new AbortController().signal)
   expect(ring.rounds).toBe(5)
 })
@@ -157,13 +157,13 @@ test('a process may be stopped when two queries in a row find no requests', asyn
 test('a drain that is aborted asks the balancers once more', async () => {
   const hurry = new AbortController()
   hurry.abort()
-  expect(await drain(cluster({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
+  expect(await drain(fakeRing({ a: ['7'] }), {}, hurry.signal)).toMatchObject({
     usedBy: new Map([['a', requests(7)]]),
   })
 })
 
-test('a drain ends at once in a cluster without balancers', async () => {
-  expect(await drain(cluster({}))).toEqual({
+test('a drain ends at once in a ring without balancers', async () => {
+  expect(await drain(fakeRing({}))).toEqual({
     usedBy: new Map(),
     silent: [],
     poolBelowMinimum: undefined,

@@ -230,7 +230,7 @@ test.each(['slots', 'named'] as const)(
 )
 
 test.each(['has no saved servers', 'was changed'])(
-  'an adopted HAProxy keeps its servers until the agent has joined the cluster, if the template %s',
+  'an adopted HAProxy keeps its servers until the agent has joined the ring, if the template %s',
   async what => {
     const dir = await mkdtemp(join(tmpdir(), 'mbt-'))
     endings.push(() => rm(dir, { recursive: true }))
@@ -637,7 +637,7 @@ test('if a new port is in use, HAProxy listens on it soon after it is free', asy
   endings.push(() => second.stop({ keepHaproxy: true }))
   await until(() => second.status().problem?.message.includes('uses it') === true)
   const a = await web('127.0.21.2')
-  second.setServers([a.server]) // what runs goes on following the cluster
+  second.setServers([a.server]) // what runs goes on following the ring
   await until(() => stateOf(second, a.server) === 'ready')
   taken.http.closeAllConnections()
   taken.http.close()

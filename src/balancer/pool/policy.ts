@@ -26,7 +26,7 @@ export interface DecisionContext {
   readonly isDoubted?: boolean
   /** The member has another server in the pool, which will take traffic soon. */
   readonly hasSuccessor: boolean
-  /** This agent has seen the server's member in the cluster, perhaps long ago. */
+  /** This agent has seen the server's member in the ring, perhaps long ago. */
   readonly wasMemberKnown: boolean
   /**
    * The time when members had announced half of the servers that HAProxy had when this agent

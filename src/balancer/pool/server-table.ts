@@ -39,7 +39,7 @@ export interface Decided {
   readonly recheckAtMs: number
 }
 
-/** Stores the state of all servers in the cluster and HAProxy, and decides which get traffic. */
+/** Stores the state of all servers in the ring and HAProxy, and decides which get traffic. */
 export class ServerTable {
   readonly outlierDetection = new OutlierDetection()
   /** The lists of each pool that takes servers from lists. Other pools have only servers of members. */
@@ -280,7 +280,7 @@ export class ServerTable {
       const server = this.#servers.get(key)
       if (server?.liveness === 'unclaimed') continue
       this.#neverClaimedKeys.delete(key)
-      // Only the servers of members tell whether the cluster is split.
+      // Only the servers of members tell whether the ring is split.
       const isOfMember =
         server !== undefined && server.liveness !== 'unlisted' && !isListed(server.wanted)
       if (!isOfMember) this.#adoptedCount--

@@ -24,9 +24,9 @@ export interface Decision {
 }
 
 /**
- * The state of a server's member in the cluster. A `failed` member's server may still work, so
+ * The state of a server's member in the ring. A `failed` member's server may still work, so
  * HAProxy's checks decide. `withdrawn`: the member is alive, but no longer announces the server.
- * `reaped`: the cluster has deleted the member. A server without a member is `alive` while a
+ * `reaped`: the ring has deleted the member. A server without a member is `alive` while a
  * list has it. `unlisted`: no provider of its pool has the server any more.
  */
 export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'unlisted'

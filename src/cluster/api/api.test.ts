@@ -119,10 +119,10 @@ test('without an agent, the error names the socket that was tried', async () => 
 
 test('an error in the backend becomes status 500 with its message, and the API continues', async () => {
   await using _api = await serve({
-    'GET /v1/status': () => Promise.reject(new Error('the cluster is closed')),
+    'GET /v1/status': () => Promise.reject(new Error('the ring is closed')),
   })
   await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow(ApiResponseError)
-  await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow('the cluster is closed')
+  await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow('the ring is closed')
   expect(await apiRequest(socketPath, 'GET /v1/members')).toEqual({ members: [] })
 })
 

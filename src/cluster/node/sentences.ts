@@ -2,7 +2,7 @@
 import { type AlertTypes, has, say, sentenceMaker } from '../../base/tools/index.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
-export type ClusterAlert =
+export type RingAlert =
   /** The setting at `place` has the address `ip`, but this host now has `present`. */
   | {
       readonly code: 'address-gone'
@@ -27,7 +27,7 @@ export type ClusterAlert =
 export const MAKE_KEY =
   'make one with muster keygen, and write it as cluster.encrypt into muster.yaml of every host'
 
-export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
+export const RING_ALERTS: AlertTypes<RingAlert> = {
   'address-gone': {
     topic: 'host',
     level: 'error',
@@ -72,4 +72,4 @@ export const CLUSTER_ALERTS: AlertTypes<ClusterAlert> = {
   },
 }
 
-export const toSentence = sentenceMaker<ClusterAlert>({ code: { ...CLUSTER_ALERTS } })
+export const toSentence = sentenceMaker<RingAlert>({ code: { ...RING_ALERTS } })

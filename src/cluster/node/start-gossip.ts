@@ -16,7 +16,7 @@ import {
   startSerf,
 } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type ClusterAlert, toSentence } from './sentences.ts'
+import { type RingAlert, toSentence } from './sentences.ts'
 
 /** `whereIs` returns the place of a setting, such as `muster.yaml:12:3`. */
 type PlacedSettings = NodeSettings & { readonly origin: { whereIs(path: string): string | undefined } }
@@ -70,7 +70,7 @@ export async function startGossipBackend(
 }
 
 /** Says that untrusted peers can join. A real Serf agent has its own key, which this agent does not know. */
-export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): ClusterAlert[] {
+export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): RingAlert[] {
   const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
 }

@@ -1,7 +1,7 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
-import { type Joinable, keepDiscovering, keepJoined, clusterView } from '../../gossip/joining/index.ts'
+import { type Joinable, keepDiscovering, keepJoined, ringView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
   readonly serf: GossipBackend
@@ -21,19 +21,19 @@ export async function joinEarly(
   const { promise: ended, resolve: end } = deferred()
   const timer = deps.clock.after(JOIN_EARLY_MS_MAX, end)
   scope.defer(() => timer.cancel())
-  scope.run(signal => keepInCluster(config, { ...deps, onJoined: end }, signal))
+  scope.run(signal => keepInRing(config, { ...deps, onJoined: end }, signal))
   await ended
 }
 
-/** Joins the cluster in the background, and again if a member of the join list is missing. */
+/** Joins the ring in the background, and again if a member of the join list is missing. */
 export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
     await deps.whenReady(signal)
-    await keepInCluster(config, deps, signal)
+    await keepInRing(config, deps, signal)
   })
 }
 
-async function keepInCluster(
+async function keepInRing(
   { cluster, node }: NodeSettings,
   deps: Omit<JoiningDeps, 'whenReady'>,
   signal: AbortSignal,
@@ -43,7 +43,7 @@ async function keepInCluster(
   const target: Joinable = {
     join: addresses => serf.join([...addresses], { ignoreOldEvents: !cluster.replay }),
     canJoin: () => serf.state() === 'alive',
-    view: () => clusterView(serf.members(), { ...cluster.bind, name: node.name }),
+    view: () => ringView(serf.members(), { ...cluster.bind, name: node.name }),
   }
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
   const { discover, mdns, engine } = cluster

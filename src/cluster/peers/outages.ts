@@ -1,8 +1,8 @@
 import { InvalidAnswerError, KeyNeededError, PeerUnreachableError } from '../api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
-import type { ClusterAlert } from '../node/sentences.ts'
+import type { RingAlert } from '../node/sentences.ts'
 
-type CannotAsk = Extract<ClusterAlert, { code: 'cannot-ask' }>
+type CannotAsk = Extract<RingAlert, { code: 'cannot-ask' }>
 
 /** The capability that needs a request. */
 export type Purpose = CannotAsk['purpose']
@@ -38,7 +38,7 @@ export class Outages {
   }
 
   /** Returns at most one alert for each purpose. */
-  alerts(): ClusterAlert[] {
+  alerts(): RingAlert[] {
     this.#forgetOld()
     const due = [...this.#outages.values()].filter(({ warnsAtMs, lastMs }) => lastMs >= warnsAtMs)
     return [...new Map(due.map(({ alert }) => [alert.purpose, alert])).values()]

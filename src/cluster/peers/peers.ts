@@ -55,7 +55,7 @@ export async function startPeers(
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
   const addressOf = (node: string) => {
     const member = serf.members().find(({ name }) => name === node)
-    if (member === undefined) throw new NotFoundError(`${node} is not a member of the cluster`)
+    if (member === undefined) throw new NotFoundError(`${node} is not a member of the ring`)
     return { ip: member.ip, port: portFor(member.port) }
   }
   const balancerStreams: BalancerStreams | undefined =

@@ -28,7 +28,7 @@ import {
   type Log,
   withTimeout,
 } from '../../base/tools/index.ts'
-import type { ClusterAlert } from '../node/sentences.ts'
+import type { RingAlert } from '../node/sentences.ts'
 import { Outages, type Purpose } from './outages.ts'
 
 const ASKED_AT_ONCE_MAX = 16
@@ -68,7 +68,7 @@ export interface PeerRequests {
     request: RequestOf<E>,
     options?: AskEachOptions<AnswerOf<E>>,
   ): Promise<Replies<AnswerOf<E>>>
-  alerts(): ClusterAlert[]
+  alerts(): RingAlert[]
 }
 
 interface RequestDeps {

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { type ClusterMember, type ClusterView, isPeerJoined } from './join-list.ts'
+import { type JoinMember, type RingView, isPeerJoined } from './join-list.ts'
 
-const member = (name: string, ip: string, isAlive = true): ClusterMember => ({
+const member = (name: string, ip: string, isAlive = true): JoinMember => ({
   name,
   ip,
   port: 7946,
   isAlive,
 })
-const cluster = (...others: ClusterMember[]): ClusterView => ({
+const cluster = (...others: JoinMember[]): RingView => ({
   self: member('self', '10.0.0.1'),
   others,
 })

@@ -8,16 +8,16 @@ import {
 } from '../../base/tools/index.ts'
 import type { SerfMember } from '../serf/index.ts'
 
-export interface ClusterMember extends Address {
+export interface JoinMember extends Address {
   readonly name: string
   /** True until the member has failed or left. */
   readonly isAlive: boolean
 }
 
-/** The cluster as this node sees it. */
-export interface ClusterView {
-  readonly self: ClusterMember
-  readonly others: readonly ClusterMember[]
+/** The ring as this node sees it. */
+export interface RingView {
+  readonly self: JoinMember
+  readonly others: readonly JoinMember[]
 }
 
 /** The last answer from an entry of the join list. A host name can have several addresses. */
@@ -37,7 +37,7 @@ export interface PeerAnswer {
 export function isPeerJoined(
   address: string,
   answer: PeerAnswer | undefined,
-  cluster: ClusterView,
+  cluster: RingView,
 ): boolean {
   const ipAddress = parseIpAddress(address, cluster.self.port)
   const members =
@@ -53,18 +53,18 @@ export function isPeerJoined(
 }
 
 /** @param self this node. Its address is used until `members` contains this node */
-export function clusterView(
+export function ringView(
   members: readonly SerfMember[],
   self: Address & { readonly name: string },
-): ClusterView {
-  const all = members.map(toClusterMember)
+): RingView {
+  const all = members.map(toJoinMember)
   return {
     self: all.find(member => member.name === self.name) ?? { ...self, isAlive: true },
     others: all.filter(member => member.name !== self.name),
   }
 }
 
-function toClusterMember({ name, ip, port, status }: SerfMember): ClusterMember {
+function toJoinMember({ name, ip, port, status }: SerfMember): JoinMember {
   return { name, ip, port, isAlive: status === 'alive' || status === 'leaving' }
 }
 
@@ -72,12 +72,12 @@ function toClusterMember({ name, ip, port, status }: SerfMember): ClusterMember 
  * True if each address belongs to an alive member. A failed member with the same address does
  * not matter: it is the old name of a renamed node.
  */
-function areAddressesAlive(members: readonly ClusterMember[]): boolean {
+function areAddressesAlive(members: readonly JoinMember[]): boolean {
   const alive = new Set(members.filter(member => member.isAlive).map(normalAddress))
   return members.every(member => alive.has(normalAddress(member)))
 }
 
-function membersAt(addresses: readonly Address[], members: readonly ClusterMember[]): ClusterMember[] {
+function membersAt(addresses: readonly Address[], members: readonly JoinMember[]): JoinMember[] {
   const normalAddresses = new Set(addresses.map(normalAddress))
   return members.filter(member => normalAddresses.has(normalAddress(member)))
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Clock, type LogFields, seededRandom, silentLog } from '../../base/tools/index.ts'
-import type { ClusterMember } from './join-list.ts'
+import type { JoinMember } from './join-list.ts'
 import { type Joinable, keepJoined } from './joiner.ts'
 
 /**
@@ -50,7 +50,7 @@ function cluster(answersAt: (attempt: number, address: string) => boolean) {
 const refused = (address: string) => ({ address, error: 'refused' })
 
 /** A member whose IP address follows from its name. */
-function member(name: string, isAlive: boolean): ClusterMember {
+function member(name: string, isAlive: boolean): JoinMember {
   return { name, ip: `10.0.0.${name.charCodeAt(0)}`, port: 7946, isAlive }
 }
 
@@ -204,7 +204,7 @@ test('a peer that does not answer is logged once although another has answered, 
   expect(infos).toEqual(['a: joined the ring', 'typo: a peer from the join list answers now'])
 })
 
-test('no address is tried or logged while the node leaves the cluster', async () => {
+test('no address is tried or logged while the node leaves the ring', async () => {
   const target = cluster(() => false)
   let looks = 0
   target.canJoin = () => ++looks < 0

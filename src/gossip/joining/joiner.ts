@@ -1,5 +1,5 @@
 import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
-import { isPeerJoined, type PeerAnswer, type ClusterView } from './join-list.ts'
+import { isPeerJoined, type PeerAnswer, type RingView } from './join-list.ts'
 
 /** The functions of the gossip backend that joining uses. */
 export interface Joinable {
@@ -12,9 +12,9 @@ export interface Joinable {
     answered?: readonly Address[]
     errors: readonly JoinError[]
   }>
-  /** False as soon as this node begins to leave the cluster. Then no address is tried. */
+  /** False as soon as this node begins to leave the ring. Then no address is tried. */
   canJoin(): boolean
-  view(): ClusterView
+  view(): RingView
 }
 
 interface JoinError {
@@ -40,7 +40,7 @@ const FAST_RETRY_MS_MAX = 1_000
  * minutes.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
-/** How often the join list is compared with the cluster. */
+/** How often the join list is compared with the ring. */
 const CHECK_MS = 1_000
 /** A missing peer is logged only after this time, because it may just be starting. */
 const LOG_AFTER_MS = 3_000
@@ -49,7 +49,7 @@ const LOG_AFTER_MS = 3_000
 interface Peer {
   readonly address: string
   lastAnswer?: PeerAnswer
-  /** Since when the peer has been missing. Undefined while the peer is in the cluster. */
+  /** Since when the peer has been missing. Undefined while the peer is in the ring. */
   missingSinceMs?: number
   /** The errors of the last try. Undefined after an answer. */
   errors?: readonly string[]
@@ -62,7 +62,7 @@ interface Peer {
  * Joins the addresses of the list, and joins an address again whenever its member is missing.
  * So nodes can start in any order, and the agent also starts while a peer is down. A missing
  * member is tried even if others are alive, because after a restart that member may not find
- * the cluster itself. Each problem is logged once, and once more when it is solved.
+ * the ring itself. Each problem is logged once, and once more when it is solved.
  * @param onJoined called when an address has answered and another member is alive. An answer
  * alone is not enough: it may be from this node itself, because often all nodes have the same
  * list
@@ -85,7 +85,7 @@ class Joiner {
   readonly #deps: Deps
   readonly #serf: Joinable
   readonly #onJoined: () => void
-  #isInCluster = false
+  #isInRing = false
   #isAloneLogged = false
 
   constructor(config: JoinerConfig, deps: Deps, serf: Joinable, onJoined: () => void) {
@@ -109,14 +109,14 @@ class Joiner {
   }
 
   /**
-   * Compares a peer with the cluster as it is now.
-   * @returns true if the peer is in the cluster
+   * Compares a peer with the ring as it is now.
+   * @returns true if the peer is in the ring
    */
   #updatePeer(peer: Peer): boolean {
     const view = this.#serf.view()
     const isAlone = !view.others.some(member => member.isAlive)
-    if (isAlone) this.#isInCluster = false
-    else if (!this.#isInCluster && peer.lastAnswer !== undefined) this.#handleClusterJoined(peer)
+    if (isAlone) this.#isInRing = false
+    else if (!this.#isInRing && peer.lastAnswer !== undefined) this.#handleRingJoined(peer)
     const isJoined = isPeerJoined(peer.address, peer.lastAnswer, view)
     if (isJoined) this.#handlePeerJoined(peer)
     else peer.missingSinceMs ??= this.#deps.clock.nowMs()
@@ -148,11 +148,11 @@ class Joiner {
     const alive = this.#serf.view().others.filter(member => member.isAlive)
     peer.lastAnswer = { addresses, aliveMembers: alive.map(member => member.name) }
     delete peer.errors
-    // The peer may need a moment until it is in the cluster.
+    // The peer may need a moment until it is in the ring.
     peer.nextTryMs = Math.max(peer.nextTryMs, this.#deps.clock.nowMs() + CHECK_MS)
     // If this node was alone, `#updatePeer` logs instead that this node has joined the
     // cluster.
-    if (peer.isLoggedAsMissing && this.#isInCluster)
+    if (peer.isLoggedAsMissing && this.#isInRing)
       this.#deps.log.info({ address: peer.address }, 'a peer from the join list answers now')
     peer.isLoggedAsMissing = false
     this.#updatePeer(peer)
@@ -198,8 +198,8 @@ class Joiner {
     for (const peer of this.peers) peer.isLoggedAsMissing ||= peer.errors !== undefined
   }
 
-  #handleClusterJoined(peer: Peer): void {
-    this.#isInCluster = true
+  #handleRingJoined(peer: Peer): void {
+    this.#isInRing = true
     this.#isAloneLogged = false
     this.#deps.log.info({ address: peer.address }, 'joined the ring')
     this.#onJoined()

@@ -27,7 +27,7 @@ export type SerfAlert =
   | { readonly code: 'serf-silent'; readonly address: string }
 
 /**
- * The Muster agent's access to the cluster of all nodes. There are two gossip backends: our own
+ * The Muster agent's access to the ring of all nodes. There are two gossip backends: our own
  * gossip (`startSerf`), and a real Serf agent on this host (`startRemoteSerf`).
  */
 export interface GossipBackend extends AsyncDisposable {

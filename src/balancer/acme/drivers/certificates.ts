@@ -43,7 +43,7 @@ interface CertificatesDeps extends Deps, OrderDeps {
   }) => void
   /**
    * Asks the other balancers for their `sharedState`. Never rejects.
-   * @returns `answer`: undefined if none has come. `isJoining`: this node still looks for its cluster
+   * @returns `answer`: undefined if none has come. `isJoining`: this node still looks for its ring
    */
   readonly askOthers: () => Promise<{
     asked: readonly { name: string; ip: string; answer: unknown }[]
@@ -168,7 +168,7 @@ export class Certificates {
   async run(updateHaproxy: UpdateHaproxy, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     signal.addEventListener('abort', () => this.wake())
-    // In this time, a restarted agent finds its former cluster.
+    // In this time, a restarted agent finds its former ring.
     await sleep(clock, PASS_INTERVAL_MS_MIN, signal).catch(() => undefined)
     while (!signal.aborted) {
       this.#wake = new AbortController()

@@ -147,7 +147,7 @@ class Ordering {
     return { order, key }
   }
 
-  /** Proves that the host name belongs to this cluster. HAProxy answers HTTP-01 without the agent. */
+  /** Proves that the host name belongs to this ring. HAProxy answers HTTP-01 without the agent. */
   async #authorize(order: Order, { status, url, challenges }: Authorization): Promise<void> {
     if (status === 'valid') return
     const type = this.#request.host.startsWith('*.') ? 'dns-01' : 'http-01'

@@ -71,7 +71,7 @@ export class Decisions {
   readonly backupKeys = new Set<string>()
   /** Retries by pool, since this agent's start or HAProxy's last reload. */
   readonly retries = new Map<string, number>()
-  /** When this node first joined the cluster, ms of the clock. */
+  /** When this node first joined the ring, ms of the clock. */
   joinedAtMs: number | undefined
   readonly #deps: DecisionDeps
   readonly #prober: Prober
@@ -234,7 +234,7 @@ export class Decisions {
 
   /**
    * Takes over the servers of a former agent. If it is unknown which servers in HAProxy belong
-   * to members, nothing is changed until this node has joined the cluster.
+   * to members, nothing is changed until this node has joined the ring.
    */
   takeOver(former: FormerState): void {
     const { loaded, servers, savedServers } = former

@@ -10,7 +10,7 @@ import type { PeerRequests } from '../../../cluster/peers/index.ts'
 
 /** HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000
-/** After this time, a host that is not in the cluster is gone. */
+/** After this time, a host that is not in the ring is gone. */
 const UNKNOWN_MS_MAX = 60_000
 
 interface FollowDeps {

@@ -71,7 +71,7 @@ export interface Run {
 
 /** The facts about this node that decide what becomes of labels. */
 export interface LabelHost {
-  /** The address of this node in the cluster. */
+  /** The address of this node in the ring. */
   readonly ip: string
   readonly isExposedByDefault: boolean
 }

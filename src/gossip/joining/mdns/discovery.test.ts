@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { formatAddress, type LogFields, seededRandom, silentLog } from '../../../base/tools/index.ts'
 import { VirtualClock } from '../../../../test/support/index.ts'
-import type { ClusterMember } from '../join-list.ts'
+import type { JoinMember } from '../join-list.ts'
 import { MdnsDiscovery } from './discovery.ts'
 import { encodeResponse, encodeQuery } from './records.ts'
 
 const at = (host: number) => ({ ip: `10.0.0.${host}`, port: 7946 })
-const self: ClusterMember = { ...at(1), name: 'self', isAlive: true }
+const self: JoinMember = { ...at(1), name: 'self', isAlive: true }
 const own = { cluster: 'shop', node: 'self', address: at(1) }
 const answerOf = (host: number) =>
   encodeResponse(encodeQuery('shop', 0), {
@@ -18,7 +18,7 @@ const answerOf = (host: number) =>
 /** A node in a network where `hosts` answer each question. */
 function node(hosts: Set<number>, answers: (address: string) => boolean = () => true) {
   const clock = new VirtualClock()
-  const others = new Map<string, ClusterMember>()
+  const others = new Map<string, JoinMember>()
   const joins: string[] = []
   const asks: number[] = []
   const lines: string[] = []

@@ -10,8 +10,8 @@ import {
   BALANCER,
   balancer,
   check,
-  CLUSTER,
-  cluster,
+  RING,
+  ring,
   down,
   DOWN,
   DRAIN,
@@ -377,7 +377,7 @@ const SITUATIONS: readonly Situation[] = [
     'error',
     {
       ...member({ status: 'failed' }),
-      cluster: { ...CLUSTER, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
+      ring: { ...RING, alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 },
     },
     ['9 s ago', 'web-2 and web-3', 'lb-1'],
   ],
@@ -397,7 +397,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'no-balancer',
     'error',
-    { ...service({}), balancer: undefined, cluster: { ...CLUSTER, balancers: [] } },
+    { ...service({}), balancer: undefined, ring: { ...RING, balancers: [] } },
     ['web-2', 'no balancer'],
   ],
   [
@@ -580,11 +580,11 @@ const SITUATIONS: readonly Situation[] = [
   ['rolled-back', 'warning', raised(BACK), ['generation 3']],
   ['settings-differ', 'intended', raised(DIFFER), ['lb-2', 'acme.email']],
   ['settings-differ', 'error', raised({ ...DIFFER, isSharing: true }), ['a move']],
-  ['alone', 'error', cluster({ isAlone: true }), ['lb-1']],
+  ['alone', 'error', ring({ isAlone: true }), ['lb-1']],
   [
     'partition',
     'error',
-    cluster({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
+    ring({ alive: 1, failed: ['web-2', 'web-3'], failedTogether: 2 }),
     ['lb-1', '2 members', 'web-2 and web-3'],
   ],
   ['key-mismatch', 'error', raised(KEY), ['web-2', '10.0.0.7']],
@@ -598,7 +598,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'failed-members',
     'warning',
-    node({ cluster: { ...CLUSTER, failed: ['web-9'] } }),
+    node({ ring: { ...RING, failed: ['web-9'] } }),
     ['1 member', 'muster why web-9', 'muster force-leave web-9'],
   ],
   // pool
@@ -724,7 +724,7 @@ test('for doctor, a member that left on purpose is no problem', () => {
 
 test('a node that has another key than the ring is not said to get no answer', () => {
   const alerts = [{ code: 'key-mismatch', ip: '10.0.0.9', member: undefined }] as const
-  const facts = withFacts({ ...cluster({ isAlone: true }), raised: alerts })
+  const facts = withFacts({ ...ring({ isAlone: true }), raised: alerts })
   expect(codesOf(alertsOf(facts))).toEqual(['key-mismatch error'])
 })
 
@@ -827,7 +827,7 @@ test("an operator's reason never adds or changes an alert", () => {
 })
 
 test('a service without a pool does not miss a balancer, although its host has another service with a pool', () => {
-  const alone = { balancer: undefined, servers: [], cluster: { ...CLUSTER, balancers: [] } }
+  const alone = { balancer: undefined, servers: [], ring: { ...RING, balancers: [] } }
   const facts = withFacts({
     ...service({ name: 'cron', pool: undefined }),
     ...alone,

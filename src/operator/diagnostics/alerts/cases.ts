@@ -254,7 +254,7 @@ export function isOff({ member }: Pick<Case, 'member'>): boolean {
 /** Returns the failed members, without those that an operator has drained. */
 export function lostMembers({ facts }: Pick<Case, 'facts'>): string[] {
   const drains = facts.drains.filter(({ takenBack, pool }) => !takenBack && pool === undefined)
-  return facts.cluster.failed.filter(name => !drains.some(({ server }) => server === name))
+  return facts.ring.failed.filter(name => !drains.some(({ server }) => server === name))
 }
 
 function memberNameOf({ pool, name, address }: ServerFacts): string {

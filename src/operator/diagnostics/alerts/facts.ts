@@ -85,7 +85,7 @@ export interface BalancerFacts {
 }
 
 /** The ring, as this node sees it. */
-export interface ClusterFacts {
+export interface RingFacts {
   /** Numbers of members with the status `alive` and `left`. */
   readonly alive: number
   readonly left: number
@@ -132,7 +132,7 @@ export interface Facts extends AgentFacts {
   readonly titles?: ReadonlyMap<string, string>
   /** Undefined if this node is not a balancer. */
   readonly balancer?: BalancerFacts | undefined
-  readonly cluster: ClusterFacts
+  readonly ring: RingFacts
   readonly raised: readonly RaisedAlert[]
   readonly reported: readonly ReportedAlert[]
   readonly environments: readonly EnvironmentFacts[]

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import {
-  CLUSTER,
+  RING,
   DOWN,
   MEMBER,
   type Otherwise,
@@ -67,7 +67,7 @@ function factsOf(ring: Ring) {
     searchTerm: 'web',
     members: hosts.map(({ name, status, tags }) => ({ ...MEMBER, name, status, tags, endpoints: [] })),
     servers: [],
-    cluster: { ...CLUSTER, balancers: balancers.map(({ name }) => name) },
+    ring: { ...RING, balancers: balancers.map(({ name }) => name) },
     scaled: replicasIn({
       deployerOf: () => 'lb-9',
       members: [...hosts, ...balancers],

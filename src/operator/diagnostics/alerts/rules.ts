@@ -129,8 +129,8 @@ function isChangedByHand({ server }: Case): boolean {
 function lacksBalancer({ facts, member, service, server }: Case): boolean {
   const hasPool =
     service === undefined ? (member?.endpoints.length ?? 0) > 0 : service.pool !== undefined
-  const hasBalancer = facts.balancer !== undefined || facts.cluster.balancers.length > 0
-  return hasPool && server === undefined && !hasBalancer && facts.cluster.hasTraefik !== true
+  const hasBalancer = facts.balancer !== undefined || facts.ring.balancers.length > 0
+  return hasPool && server === undefined && !hasBalancer && facts.ring.hasTraefik !== true
 }
 
 /** True if an alive member announces nothing, because its service is withdrawn or not ready. */
@@ -436,7 +436,7 @@ export const REPLICA_RULES: readonly Rule<ReplicasCase>[] = [
   ruleFor('hosts-busy', c => hasTrouble(c, 'hosts-busy') && c),
   ruleFor(
     'number-stays',
-    c => c.replicas.why.code === 'scale-unwatched' && c.facts.cluster.balancers.length === 0 && c,
+    c => c.replicas.why.code === 'scale-unwatched' && c.facts.ring.balancers.length === 0 && c,
   ),
   ruleFor(
     'scale-differs',
@@ -496,7 +496,7 @@ export function isHaproxyDown({ balancer }: Facts): boolean {
  * refuses a connection, proves that the network works.
  */
 function isPartition({ facts }: Named): boolean {
-  const { failedTogether, alive } = facts.cluster
+  const { failedTogether, alive } = facts.ring
   if (failedTogether < 2 || alive > 1 || lostMembers({ facts }).length < 2) return false
   return !checksOfOtherHosts(facts).includes('refused')
 }
@@ -517,6 +517,6 @@ function checksOfOtherHosts(facts: Facts) {
 }
 
 /** True if no address in the join list has answered, not even with another key. */
-function isAlone({ facts: { cluster, raised } }: Named): boolean {
-  return cluster.isAlone && !raised.some(({ code }) => code === 'key-mismatch')
+function isAlone({ facts: { ring, raised } }: Named): boolean {
+  return ring.isAlone && !raised.some(({ code }) => code === 'key-mismatch')
 }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import {
   BAD,
   BALANCER,
-  CLUSTER,
+  RING,
   DRAIN,
   FACTS,
   MEMBER,
@@ -324,7 +324,7 @@ test('the summary names one trouble, and the others are listed beside it', () =>
 
 test('a drained host that is switched off is no outage', () => {
   const members = [{ ...MEMBER, status: 'failed' as const }]
-  const facts = { members, drains: [DRAIN], cluster: { ...CLUSTER, failed: ['web-2'] } }
+  const facts = { members, drains: [DRAIN], ring: { ...RING, failed: ['web-2'] } }
   const second = { facts, servers: { 'web-2': REFUSES } }
   expect(balancer().after(1, second)).toBe('ok: All is well.')
   expect(alertsOf(factsOf(second)).filter(({ level }) => level === 'error')).toEqual([])
@@ -335,10 +335,8 @@ test('a drained host that is switched off is no outage', () => {
 
 test('a refused connection or a heard balancer rules out that this balancer is cut off', () => {
   const codesWith = (alive: number, server: Partial<ServerFacts>) => {
-    const cluster = { ...CLUSTER, alive, failed: ['web-1', 'web-2', 'web-3'], failedTogether: 3 }
-    return alertsOf(factsOf({ facts: { cluster }, servers: { 'web-1': server } })).map(
-      ({ code }) => code,
-    )
+    const ring = { ...RING, alive, failed: ['web-1', 'web-2', 'web-3'], failedTogether: 3 }
+    return alertsOf(factsOf({ facts: { ring }, servers: { 'web-1': server } })).map(({ code }) => code)
   }
   expect(codesWith(1, HANGS)).toContain('partition')
   expect(codesWith(2, HANGS)).not.toContain('partition')

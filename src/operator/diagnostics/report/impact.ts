@@ -163,7 +163,7 @@ export class ImpactTracker {
     this.#holdsNothing =
       facts.addresses.length > 0 && facts.addresses.every(({ active }) => !active.includes(facts.node))
     if (wasActive) this.#ownRequestAtMs = Number.NEGATIVE_INFINITY
-    this.firing.update(atMs, this.#withHaproxy(observed), facts.cluster.balancers)
+    this.firing.update(atMs, this.#withHaproxy(observed), facts.ring.balancers)
     this.#incidents.expire(atMs, key => this.firing.holds(key))
     const candidates = [...this.#ofRequests(observed), ...this.#ofAlerts(observed)]
     for (const incident of this.#incidents.all()) incident.unseen ??= unheard[0]

@@ -419,7 +419,7 @@ export class Reporter {
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
     const facts = await collectFacts({ ...sources, fileProblem }, undefined, { isQuick: true })
     const unheard = this.#unheardBalancers(facts)
-    const others = facts.cluster.balancers.filter(name => name !== facts.node)
+    const others = facts.ring.balancers.filter(name => name !== facts.node)
     const hearsNoBalancer = unheard.length > 0 && others.every(name => unheard.includes(name))
     const isLinkDown = this.#isLinkDown()
     const isCutOff = isLinkDown || (hearsNoBalancer && reachesNoServer(facts))
@@ -446,7 +446,7 @@ export class Reporter {
   #reportOf(facts: Facts, alerts: readonly Alert[]): HealthReport {
     const { sources, balancing, config, peers, deploys } = this.#deps
     const { firing } = this.#tracker
-    const { node, cluster, nowMs } = facts
+    const { node, ring, nowMs } = facts
     const pools = parts.poolsFor(
       facts,
       balancing.status(),
@@ -476,7 +476,7 @@ export class Reporter {
       name: config().dashboard.name,
       colour: config().dashboard.colour,
       node,
-      hears: { alive: cluster.alive, all: cluster.alive + cluster.failed.length },
+      hears: { alive: ring.alive, all: ring.alive + ring.failed.length },
       summary: { ...summary, detail: `${summary.detail} ${servers}`.trim(), server },
       next: alert === undefined || isStarting(alert) ? undefined : nextStepOf(alert),
       alerts: others.slice(0, ALERTS_MAX).map(({ alerts, present, detail }) => ({

@@ -23,7 +23,7 @@ import {
 import type {
   AgentFacts,
   BalancerFacts,
-  ClusterFacts,
+  RingFacts,
   DrainFacts,
   Facts,
   MemberFacts,
@@ -106,7 +106,7 @@ export async function collectFacts(
     unusedPools: balancer?.unusedPools() ?? [],
     titles: balancer?.titles() ?? new Map(),
     balancer: balancerFacts,
-    cluster: clusterFacts(sources),
+    ring: ringFacts(sources),
     raised: [
       ...serf.alerts(),
       ...sources.raised(),
@@ -276,7 +276,7 @@ function hasNewStatus(record: HistoryRecord, member: string, status: string): bo
   return record.after.status === status && record.before?.status !== status
 }
 
-function clusterFacts(sources: Sources): ClusterFacts {
+function ringFacts(sources: Sources): RingFacts {
   const { serf, clock, hasJoinList } = sources
   const members = serf.members()
   const failed = members.filter(({ status }) => status === 'failed')

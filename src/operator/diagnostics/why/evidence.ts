@@ -62,7 +62,7 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
     ...detections.map(detection => detectionEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
-    ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
+    ...(isAboutNode || facts.raised.length > 0 ? [ringEvidence(facts)] : []),
     ...(eventLogProblem === undefined
       ? []
       : [block('balancer', 'event-log', node, { problem: eventLogProblem })]),
@@ -201,9 +201,9 @@ function balancerEvidence({ node, raised }: Facts, balancer: BalancerFacts): Why
   })
 }
 
-function clusterEvidence(facts: Facts): WhyEvidence {
-  const { node, cluster, raised } = facts
-  const { alive, failed, left, balancers } = cluster
+function ringEvidence(facts: Facts): WhyEvidence {
+  const { node, ring, raised } = facts
+  const { alive, failed, left, balancers } = ring
   const alerts = raised.map(alert => sentenceOf(fromRaised(alert, facts)))
   return block('ring', node, node, { alive, left, failed, balancers, alerts })
 }

@@ -109,14 +109,14 @@ test('muster why finds a service that runs on the balancer itself, and says that
 })
 
 test('why, doctor and status show the same alerts: an unknown pool, and a service that is not ready', async () => {
-  const cluster = [
+  const ring = [
     member('shop-1', '10.0.0.3', { 'pool.shop': '3000' }),
     member('web-2', '10.0.0.2', { 'pool.web': '' }),
   ]
   const codes = ['unknown-pool', 'withdrawn']
-  const inStatus = async () => (await quickReport(sources(...cluster))).alerts.map(({ code }) => code)
+  const inStatus = async () => (await quickReport(sources(...ring))).alerts.map(({ code }) => code)
   const inWhy = async () => {
-    const { answer, also } = await whyReport(sources(...cluster), undefined)
+    const { answer, also } = await whyReport(sources(...ring), undefined)
     return [answer, ...also].map(({ code }) => code)
   }
   expect([await inStatus(), await inWhy()]).toEqual([codes, codes])

@@ -123,7 +123,7 @@ export const MEMBER_ALERTS = {
     'no-balancer': {
       level: 'error',
       sentence: ({ name, facts }) =>
-        facts.cluster.isAlone
+        facts.ring.isAlone
           ? say`${name} gets no traffic: ${facts.node} has found no member to join`
           : say`${name} gets no traffic: no balancer is alive in the ring`,
     },

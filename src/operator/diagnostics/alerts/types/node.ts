@@ -80,7 +80,7 @@ export const NODE_ALERTS = {
       name: ({ facts }) => facts.node,
       sentence: about => {
         const { member, facts } = about
-        const { failed, failedTogether } = facts.cluster
+        const { failed, failedTogether } = facts.ring
         if (member === undefined)
           return say`${facts.node} is likely cut off by the network: ${count(failedTogether, 'member')} failed together (${failed})`
         return say`${member.name} failed${ifKnown` ${age(member.statusAgeMs)} ago`}, one of ${failedTogether} members that failed together (${failed}): ${facts.node} is likely cut off from them by the network; ${nameAndTraffic(about)}`
@@ -88,7 +88,7 @@ export const NODE_ALERTS = {
       title: HEARS_NOBODY,
       balancerNote: 'does not hear agents',
       cause: ({ facts }) =>
-        say`${facts.node} lost contact with ${count(facts.cluster.failedTogether, 'host')} at about the same time`,
+        say`${facts.node} lost contact with ${count(facts.ring.failedTogether, 'host')} at about the same time`,
       advice: ({ facts }) => [
         say`Check the network of ${facts.node}, and its gossip port for UDP and TCP.`,
       ],
@@ -153,7 +153,7 @@ function askHaproxy({ facts }: Named): Advice {
 }
 
 function wellSentence({ facts }: Named): string {
-  const { node, balancer, cluster } = facts
+  const { node, balancer, ring } = facts
   const pools = facts.pools
     .filter(({ name }) => !facts.unusedPools?.includes(name))
     .map(pool => poolSummary({ facts, name: pool.name, pool }))
@@ -161,5 +161,5 @@ function wellSentence({ facts }: Named): string {
   const services = [...new Set(ready.map(({ name }) => name))] // during a restart, a service has two instances
   const held = facts.addresses.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   const haproxy = ifKnown`HAProxy ${balancer?.version} is ${balancer?.haproxy}, `
-  return say`nothing is wrong on ${node}: ${ifKnown`${pools}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(cluster.alive, 'member')} alive`
+  return say`nothing is wrong on ${node}: ${ifKnown`${pools}, `}${haproxy}${ifKnown`it holds ${held}, `}${ifKnown`ready: ${services}, `}${count(ring.alive, 'member')} alive`
 }

@@ -1,6 +1,6 @@
 /** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/acme/sentences.ts'
-import { CLUSTER_ALERTS, type ClusterAlert } from '../../../../cluster/node/sentences.ts'
+import { RING_ALERTS, type RingAlert } from '../../../../cluster/node/sentences.ts'
 import { CONFIG_ALERTS, type ConfigAlert } from './configuration.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../../balancer/haproxy/sentences.ts'
@@ -16,7 +16,7 @@ import { SINK_ALERTS, type SinkAlert } from './sinks.ts'
 
 export type ModuleAlert =
   | SerfAlert
-  | ClusterAlert
+  | RingAlert
   | ServiceAlert
   | BalancerAlert
   | ConfigAlert
@@ -31,7 +31,7 @@ export type ModuleAlert =
 
 export const RAISED_ALERTS = {
   ...SERF_ALERTS,
-  ...CLUSTER_ALERTS,
+  ...RING_ALERTS,
   ...SUPERVISOR_ALERTS,
   ...BALANCER_ALERTS,
   ...CONFIG_ALERTS,

@@ -27,7 +27,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
     sentence: ({ name, service, facts }) => {
       const since = say`for ${age(service.stateAgeMs)}${ifKnown` (pid ${service.pid})`}`
       if (service.pool === undefined) return say`${name} has been running ${since}; it serves no pool`
-      const unconfirmed = ifKnown`; no balancer (${facts.cluster.balancers}) has confirmed that it has this server`
+      const unconfirmed = ifKnown`; no balancer (${facts.ring.balancers}) has confirmed that it has this server`
       return say`${name} has been ready ${since} and is announced for pool ${service.pool}${unconfirmed}`
     },
   },
