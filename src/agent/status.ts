@@ -106,7 +106,7 @@ async function balancerReport(
     missingSettings,
     lacksAccessLog,
   } = balancing.status()
-  const sites = balancing.containerSites()
+  const labeledServers = balancing.labeledServers()
   const openRequests = await readOpenRequests(balancing)
   return {
     haproxy: {
@@ -127,8 +127,8 @@ async function balancerReport(
       servers: [
         ...pool.servers.map(({ name, ip, port, state, reason: why, slot, source }) => ({
           name,
-          container: sites.find(
-            site => site.pool === pool.name && site.address === formatAddress({ ip, port }),
+          container: labeledServers.find(
+            labeled => labeled.pool === pool.name && labeled.address === formatAddress({ ip, port }),
           )?.container,
           address: formatAddress({ ip, port }),
           state,

@@ -21,7 +21,7 @@ import type {
 } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import { toNamedServer } from '../../balancer/pool/index.ts'
-import { type ContainerSite, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
+import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
@@ -128,8 +128,8 @@ export class Balancing implements BalancerForDrains {
   }
 
   /** Says for each container with labels, on all hosts, whether it is a server here, or why not. */
-  containerSites(): ContainerSite[] {
-    return this.#routes.containerSites(this.balancer)
+  labeledServers(): LabeledServerStatus[] {
+    return this.#routes.labeledServers(this.balancer)
   }
 
   /** The default pools that answer 404, because they have never been used. */

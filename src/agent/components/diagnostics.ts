@@ -13,7 +13,7 @@ import {
   whyReport,
 } from '../../operator/diagnostics/index.ts'
 import { askForAddresses, type OperatorDrains } from '../../balancer/drain/index.ts'
-import { containerSites } from '../../balancer/routes/index.ts'
+import { labeledServers } from '../../balancer/routes/index.ts'
 import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
@@ -84,8 +84,8 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     eventLog,
     balancer: balancing,
     containers: () =>
-      balancing?.containerSites() ??
-      containerSites({
+      balancing?.labeledServers() ??
+      labeledServers({
         member: node.node,
         isAlive: true,
         containers: parts.containers?.containers(true) ?? [],
@@ -110,10 +110,10 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   const { config, clock, serf, peers, supervisor, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
-  const { Hosts, Reporter, SiteTraffic, TrafficStore } = await loadReport()
+  const { Hosts, Reporter, RingTraffic, TrafficStore } = await loadReport()
   const store = scope.use(new TrafficStore(join(config.state_dir, 'traffic'), node))
   await store.load()
-  const traffic = new SiteTraffic({
+  const traffic = new RingTraffic({
     clock,
     serf,
     peers,

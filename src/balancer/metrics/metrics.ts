@@ -31,7 +31,7 @@ const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
 /** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
 const SERIES_KEPT_MS = 600_000
-/** In a very large site, the other servers have no answer times. */
+/** With very many servers, the other servers have no answer times. */
 const TIMED_SERVERS_MAX = 1_000
 /** The buckets for Prometheus: powers of 2, at which a histogram is exact. */
 const BOUNDS_MS = [

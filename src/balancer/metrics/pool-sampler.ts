@@ -152,7 +152,7 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
     )
 }
 
-/** A request that fails has no answer time. Otherwise a site that answers only 503 would look quick. */
+/** A request that fails has no answer time. Otherwise a pool that answers only 503 would look quick. */
 function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
   const answered = all.requests.filter(request => {
     const { status, ending, server, bodyMs } = request

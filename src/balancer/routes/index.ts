@@ -3,14 +3,14 @@
  * the labels of Traefik, Caddy, nginx-proxy and Muster. `LabelRoutes` admits routes and servers. The routes of
  * `muster.yaml` always come first. This module knows no container engine, and no other host.
  */
-export { type ContainerSite, containerSites, type MemberContainers } from './container-sites.ts'
+export { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
 export { LabelRoutes, type RoutePlan } from './label-routes.ts'
 export {
   CONTAINERS_MAX,
   HostContainers,
   type LabeledContainer,
   NOTES_MAX,
-  type Site,
+  type LabeledPort,
   TEXT_CHARS_MAX,
 } from './labeled-container.ts'
 export { printable, readContainer } from './labels/read-container.ts'

@@ -2,7 +2,7 @@ import { type Address, formatAddress, groupBy, type Log } from '../../base/tools
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
 import { serverKey, type WantedServer } from '../pool/index.ts'
 import { type Admission, admit, claimKey, isAdmitted } from './admission.ts'
-import { type ContainerSite, containerSites, type MemberContainers } from './container-sites.ts'
+import { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
 import { findRefusedRoutes } from './refused-routes.ts'
 import { LABEL_POOL_PREFIX, type RouteClaim } from './route-group.ts'
 import { type AdmissionRefusal, type RouteAlert, routeSentence } from './sentences.ts'
@@ -145,13 +145,13 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     source.rememberPools(unused.filter(pool => used.has(pool)))
   }
 
-  /** Names the refused routes and servers that `containerSites` does not have, and weights without effect. */
+  /** Names the refused routes and servers that `labeledServers` does not have, and weights without effect. */
   alerts(): RouteAlert[] {
     const { own, refusals } = this.#inForce
     const told = this.#deps.containers()
     const addresses = new Set(
       told.flatMap(({ containers }) =>
-        containers.flatMap(({ sites }) => sites.map(({ address }) => address)),
+        containers.flatMap(({ ports }) => ports.map(({ address }) => address)),
       ),
     )
     const weighted = [...groupBy(this.#labeled, ({ pool }) => pool)]
@@ -168,7 +168,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /** Says for each container with labels, on all hosts, whether it is a server of this balancer, or why not. */
-  containerSites(balancer: { status(): Pick<BalancerStatus, 'pools'> }): ContainerSite[] {
+  labeledServers(balancer: { status(): Pick<BalancerStatus, 'pools'> }): LabeledServerStatus[] {
     const all = this.#deps.containers().filter(({ containers }) => containers.length > 0)
     if (all.length === 0) return []
     const { pools } = balancer.status()
@@ -179,7 +179,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     )
     const hasServer = (pool: string, address: string) => keys.has(serverKey(pool, address))
     const decided = { admission: this.#inForce, refusedServers: this.#refusedServers, hasServer }
-    return all.flatMap(ofMember => containerSites(ofMember, decided))
+    return all.flatMap(ofMember => labeledServers(ofMember, decided))
   }
 
   #admit(

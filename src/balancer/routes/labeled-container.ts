@@ -36,7 +36,7 @@ const Reason: z.ZodType<ContainerReason> = z.union([
 ])
 
 /** The requests that one port of a container wants. Without a `reason`, it is ready for them. */
-const Site = z.object({
+const LabeledPort = z.object({
   /** Undefined: the container cannot take these requests. */
   pool: word.optional(),
   /** For example `example.org/api`. Empty for a pool of `muster.yaml`. */
@@ -45,7 +45,7 @@ const Site = z.object({
   address: word.optional(),
   reason: Reason.optional(),
 })
-export type Site = z.output<typeof Site>
+export type LabeledPort = z.output<typeof LabeledPort>
 
 export const LabeledContainer = z.object({
   name: text,
@@ -55,7 +55,7 @@ export const LabeledContainer = z.object({
   health: z.enum(['starting', 'healthy', 'unhealthy']).optional(),
   /** Labels that have no effect, or not the wanted one. */
   notes: z.array(text).max(NOTES_MAX),
-  sites: z.array(Site).min(1).max(ROUTES_MAX),
+  ports: z.array(LabeledPort).min(1).max(ROUTES_MAX),
 })
 export type LabeledContainer = z.output<typeof LabeledContainer>
 
@@ -75,6 +75,6 @@ export type HostContainers = z.output<typeof HostContainers>
 
 function routeCount(containers: readonly LabeledContainer[]): number {
   return containers
-    .flatMap(({ sites }) => sites)
+    .flatMap(({ ports }) => ports)
     .reduce((sum, { routes }) => sum + Math.max(1, routes.length), 0)
 }

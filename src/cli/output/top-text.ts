@@ -34,7 +34,7 @@ const NAME_CHARACTERS_MAX = 30
 const LINE_CHARACTERS_MAX = 500
 const CHANGES_MAX = 5
 
-/** Returns the site as lines. If they do not fit, servers that are well are left out first. */
+/** Returns the report as lines. If they do not fit, servers that are well are left out first. */
 export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
   const { traffic, failures } = moment
   const { node, summary, alerts, balancers, pools, jobs, changes } = moment.report

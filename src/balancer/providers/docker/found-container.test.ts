@@ -4,7 +4,7 @@ import { describe, type FoundContainer, reasonOf, swarmServiceOf } from './found
 test('labels on a service of Swarm are named, unless its containers have them, too', () => {
   const labels = { 'muster.host': 'kiosk.test', 'muster.port': '7050' }
   const service = swarmServiceOf('kiosk', labels, {})
-  expect(service && describe(service, undefined, true).sites).toEqual([
+  expect(service && describe(service, undefined, true).ports).toEqual([
     { routes: ['kiosk.test'], reason: { code: 'container-of-swarm' } },
   ])
   expect(swarmServiceOf('kiosk', labels, labels)).toBeUndefined()

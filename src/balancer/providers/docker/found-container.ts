@@ -17,7 +17,7 @@ import {
   type Reading,
   refused,
   routeKey,
-  type Site,
+  type LabeledPort,
   TEXT_CHARS_MAX,
 } from '../../routes/index.ts'
 import type { ContainerReason } from '../../routes/sentences.ts'
@@ -206,7 +206,7 @@ export function describe(
   const { name, project, service, image, health, reading, unpublished, standstill } = container
   const routesOf = (pool: string | undefined) =>
     reading.routes.filter(route => route.pool === pool).map(routeKey)
-  const sites = reading.servers.map(({ pool, port }): Site => {
+  const ports = reading.servers.map(({ pool, port }): LabeledPort => {
     const reason = reasonOf(container, pool, run)
     const hidden = isForOthers ? unpublished.get(port) : undefined
     const isCause = standstill !== undefined || reason?.code === 'container-port-outer'
@@ -220,7 +220,7 @@ export function describe(
     }
   })
   const unserved = [...new Set(routesOf(undefined))]
-  const isRefused = unserved.length > 0 || sites.length === 0
+  const isRefused = unserved.length > 0 || ports.length === 0
   const refusals = reading.problems.filter(({ isRefusal }) => isRefusal)
   const causes = !isRefused ? [] : refusals.length > 0 ? refusals : reading.problems
   const problems = problemTexts(causes).join('; ').slice(0, TEXT_CHARS_MAX)
@@ -237,7 +237,7 @@ export function describe(
     image: image && printable(withTag(image)),
     health,
     notes: notes.slice(0, NOTES_MAX).map(note => note.slice(0, TEXT_CHARS_MAX)),
-    sites: isRefused ? [...sites, { routes: unserved, reason }] : sites,
+    ports: isRefused ? [...ports, { routes: unserved, reason }] : ports,
   }
 }
 

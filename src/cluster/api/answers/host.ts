@@ -57,7 +57,7 @@ export const LabeledRouteList = z.object({
   containers: z
     .array(
       ReportContainer.omit({ host: true }).extend({
-        sites: z.array(
+        ports: z.array(
           z.object({
             pool: text.optional(),
             routes: texts,

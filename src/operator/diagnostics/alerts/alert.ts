@@ -51,7 +51,8 @@ export function makeCaseAlert<C extends FoundCode>(code: C, fields: FieldsOf<C>,
   const alert = makeAlert(code, fields, poolsOf(about))
   if (alert.type.topic === 'host') return { ...alert, about }
   const host = hostOf(about)
-  const name = about.site === undefined && host !== undefined ? `${alert.name} on ${host}` : alert.name
+  const name =
+    about.labeled === undefined && host !== undefined ? `${alert.name} on ${host}` : alert.name
   return { ...alert, about, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
 }
 

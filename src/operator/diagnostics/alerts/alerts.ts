@@ -55,9 +55,9 @@ export function missingServers(cases: readonly Case[]): Case[] {
     .filter(about => about.server === undefined)
     .filter(
       about =>
-        about.site !== undefined || about.service !== undefined || unreadyPool(about) !== undefined,
+        about.labeled !== undefined || about.service !== undefined || unreadyPool(about) !== undefined,
     )
-    .filter(about => about.site?.reason !== undefined || caseAlerts(about)[0]?.level === 'error')
+    .filter(about => about.labeled?.reason !== undefined || caseAlerts(about)[0]?.level === 'error')
 }
 
 /** A good state or an event is listed only if it is the first alert. */
@@ -155,7 +155,7 @@ function environmentAlerts(facts: Facts): Alert[] {
 function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly Alert[][]): Alert[][] {
   const routes = facts.routes ?? []
   const routed = ofPools.filter(({ subject }) => routes.some(({ pool }) => pool === subject))
-  const hasRefusal = ofCases.flat().some(({ about }) => about?.site?.isBlocked)
+  const hasRefusal = ofCases.flat().some(({ about }) => about?.labeled?.isBlocked)
   const unserved = routes.filter(({ pool }) => pool === NO_SITE_POOL && !hasRefusal)
   const level = routed.length > 0 ? 'ok' : 'intended' // it is usual that a site has only some paths
   return [
@@ -217,7 +217,7 @@ function outForMs({ about }: Alert): number {
   if (drain !== undefined) return facts.nowMs - Date.parse(drain.since)
   if (isOff(about)) return member?.statusAgeMs ?? Number.MAX_SAFE_INTEGER
   if (member?.status === 'leaving' || server?.why === 'draining') return 0
-  return server?.statusAgeMs ?? service?.stateAgeMs ?? (about.site ? Number.MAX_SAFE_INTEGER : 0)
+  return server?.statusAgeMs ?? service?.stateAgeMs ?? (about.labeled ? Number.MAX_SAFE_INTEGER : 0)
 }
 
 function asIntended(alert: Alert): Alert {
@@ -256,7 +256,7 @@ function withoutDuplicates(alerts: readonly Alert[]): Alert[] {
   const unique = groupBy(alerts, ({ code, subject, about, pools, fields }) => {
     const balancer = about?.server?.balancer ?? (fields as Partial<PoolCase>).pool?.balancer
     const isOfAllPlaces = code === 'container-notes' || code === 'host-lost'
-    const place = isOfAllPlaces ? [] : [pools, balancer, about?.site?.routes]
+    const place = isOfAllPlaces ? [] : [pools, balancer, about?.labeled?.routes]
     return JSON.stringify([code, subject, about && hostOf(about), ...place])
   })
   return [...unique.values()].flatMap(same => same.slice(0, 1))

@@ -2,7 +2,7 @@
 import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
 import { isBalancer, poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
-import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from './facts.ts'
 
@@ -29,7 +29,7 @@ export interface Case extends Named {
   readonly member?: MemberFacts | undefined
   readonly service?: ServiceFacts | undefined
   /** The requests that a container with labels wants. */
-  readonly site?: ContainerSite | undefined
+  readonly labeled?: LabeledServerStatus | undefined
   /** An operator's drain that is not undone. */
   readonly drain?: DrainFacts | undefined
   /** A fault of this server that outlier detection sees now. */
@@ -60,7 +60,9 @@ export function checksOnlyPort({ check }: ServerFacts): boolean {
  */
 export function makeCases(facts: Facts): Case[] {
   const { servers, members, services, containers = [] } = facts
-  const sitesByServer = new Map(containers.map(site => [`${site.pool} ${site.address}`, site]))
+  const labeledByServer = new Map(
+    containers.map(labeled => [`${labeled.pool} ${labeled.address}`, labeled]),
+  )
   const used = new Set<unknown>()
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
     // A server's name, such as `web-2:3000`, can also be the whole name of a member.
@@ -71,15 +73,15 @@ export function makeCases(facts: Facts): Case[] {
     const detection = facts.balancer?.detections.find(
       detection => detection.server === server?.name && detection.pool === server?.pool,
     )
-    const site = server && sitesByServer.get(`${server.pool} ${server.address}`)
-    used.add(site)
+    const labeled = server && labeledByServer.get(`${server.pool} ${server.address}`)
+    used.add(labeled)
     return {
       facts,
-      name: site?.container.name ?? name,
+      name: labeled?.container.name ?? name,
       server,
       member,
       service,
-      site,
+      labeled,
       drain,
       detection,
     }
@@ -98,13 +100,13 @@ export function makeCases(facts: Facts): Case[] {
   const serviceCases = services
     .filter(service => !used.has(service))
     .map(service => makeCase(nameOf(service, facts), service.node, undefined, service))
-  const siteCases = containers
-    .filter(site => !used.has(site))
-    .map((site): Case => ({ facts, name: site.container.name, site }))
+  const containerCases = containers
+    .filter(labeled => !used.has(labeled))
+    .map((labeled): Case => ({ facts, name: labeled.container.name, labeled }))
   const memberCases = members
     .filter(member => !used.has(member))
     .map(({ name }) => makeCase(name, name))
-  return [...serverCases, ...serviceCases, ...siteCases, ...memberCases]
+  return [...serverCases, ...serviceCases, ...containerCases, ...memberCases]
 }
 
 /** Returns the name by which people know a pool: `shop.example.org` for `site_shop_example_org`. */
@@ -119,9 +121,9 @@ export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined)
 }
 
 /** Returns the pools of the server, service or member, even if it is not ready. */
-export function poolsOf({ server, service, member, site }: Case): string[] {
+export function poolsOf({ server, service, member, labeled }: Case): string[] {
   if (server !== undefined) return [server.pool]
-  if (site !== undefined) return site.pool === undefined ? [] : [site.pool]
+  if (labeled !== undefined) return labeled.pool === undefined ? [] : [labeled.pool]
   if (service !== undefined) return service.pool === undefined ? [] : [service.pool]
   const poolsOfEndpoints = (member?.endpoints ?? []).map(({ pool }) => pool)
   // If a service is not ready, the tag of its pool is empty, and the member has no endpoint for
@@ -174,9 +176,10 @@ export function unknownPool({ facts: { pools }, member }: Case): string | undefi
 }
 
 /** True for a ready container of this host whose pool no balancer that has answered has. */
-export function isUnknownSite({ facts: { pools, balancer }, site }: Case): boolean {
-  if (balancer !== undefined || site?.pool === undefined || site.reason !== undefined) return false
-  return pools.length > 0 && !pools.some(({ name }) => name === site.pool)
+export function isUnknownContainer({ facts: { pools, balancer }, labeled }: Case): boolean {
+  if (balancer !== undefined || labeled?.pool === undefined || labeled.reason !== undefined)
+    return false
+  return pools.length > 0 && !pools.some(({ name }) => name === labeled.pool)
 }
 
 /** Returns the server's last command, if it was a drain that was refused recently. */
@@ -241,9 +244,9 @@ export function withoutBackup({ facts }: Named): AddressReport[] {
 }
 
 /** Returns the host of a container, or of another node's service without a pool. The name alone does not tell it. */
-export function hostOf({ site, service, facts }: Case): string | undefined {
+export function hostOf({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
-  return site?.container.host ?? (isRemoteWorker ? service?.node : undefined)
+  return labeled?.container.host ?? (isRemoteWorker ? service?.node : undefined)
 }
 
 /** True if the case's member has failed or left. */

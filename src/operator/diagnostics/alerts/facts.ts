@@ -14,7 +14,7 @@ import type { Endpoint } from '../../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { Detection, Source } from '../../../balancer/pool/index.ts'
-import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { RequestAlert } from './request-alert.ts'
 import type { ModuleAlert } from './types/raised.ts'
@@ -123,7 +123,7 @@ export interface Facts extends AgentFacts {
   /** The event log's records about the search term or this node, the newest last. */
   readonly records: readonly HistoryRecord[]
   /** The containers with labels that the question is about. */
-  readonly containers?: readonly ContainerSite[]
+  readonly containers?: readonly LabeledServerStatus[]
   /** Where this balancer sends the requests, if the search term is a host name with routes. */
   readonly routes?: readonly { readonly route: string; readonly pool: string }[]
   /** The default pools that answer 404, because they have never been used. */

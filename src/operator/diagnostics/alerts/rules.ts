@@ -11,7 +11,7 @@ import {
   hasPart,
   isFlappingInHaproxy,
   isOff,
-  isUnknownSite,
+  isUnknownContainer,
   isWithinStartTime,
   lastRemoval,
   leftBalancers,
@@ -208,7 +208,7 @@ const isRecovering = (c: Case) =>
 const isDrainSuspended = (c: Case) => c.drain?.heldBack !== undefined && (!isOff(c) || isServing(c))
 /** True if a service that has ended has failed, or should get requests. */
 const isMissed = ({ service }: Case) => (service?.failureCode ?? service?.pool) !== undefined
-const isRefusedSite = ({ site }: Case) => site?.reason !== undefined && 'member' in site.reason
+const isNotAdmitted = ({ labeled }: Case) => labeled?.reason !== undefined && 'member' in labeled.reason
 const isBalancerCase = ({ member }: Case) => isBalancer(member?.tags ?? {})
 /**
  * True for a member without a known server or service. False for this node if it is a balancer.
@@ -227,11 +227,11 @@ export const CASE_RULES: readonly Rule<Case>[] = [
     having('drain', c => !isDrainSuspended(c)),
   ),
   // the container with labels
-  rule('admission-refused', having('site', isRefusedSite)),
-  rule('container-unknown', having('site', isUnknownSite)),
+  rule('admission-refused', having('labeled', isNotAdmitted)),
+  rule('container-unknown', having('labeled', isUnknownContainer)),
   rule(
     'container-out',
-    having('site', c => c.site.reason !== undefined && !isRefusedSite(c)),
+    having('labeled', c => c.labeled.reason !== undefined && !isNotAdmitted(c)),
   ),
   // the process
   rule(
@@ -386,11 +386,11 @@ export const CASE_RULES: readonly Rule<Case>[] = [
   ),
   rule(
     'container-ready',
-    having('site', c => c.site.reason === undefined && c.server === undefined),
+    having('labeled', c => c.labeled.reason === undefined && c.server === undefined),
   ),
   rule(
     'container-notes',
-    having('site', c => c.facts.searchTerm !== undefined && c.site.container.notes.length > 0),
+    having('labeled', c => c.facts.searchTerm !== undefined && c.labeled.container.notes.length > 0),
   ),
   // members without a known server or service
   rule('leaving', c => isBareMember(c) && c.member?.status === 'leaving' && c),

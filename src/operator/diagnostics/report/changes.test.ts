@@ -63,12 +63,12 @@ test('a trouble whose words keep changing is one short row, and its end does not
 test('a container that starts or stops is a change, but not one that a new host already had', () => {
   const containers = new ContainerChanges()
   const rowsAt = (second: number, ...names: string[]) => {
-    const sites = names.map(name => ({
+    const labeledServers = names.map(name => ({
       container: { name, host: 'a', notes: [] },
       routes: [],
       address: name,
     }))
-    return containers.since(sites, ['a'], second * 1_000).map(({ what }) => what)
+    return containers.since(labeledServers, ['a'], second * 1_000).map(({ what }) => what)
   }
   expect([rowsAt(0), rowsAt(1, 'blue'), rowsAt(60, 'green')]).toEqual([
     [],
@@ -79,12 +79,12 @@ test('a container that starts or stops is a change, but not one that a new host 
 
 test('a container that the balancer refuses is not said to have stopped', () => {
   const containers = new ContainerChanges()
-  const site = { container: { name: 'blue', host: 'a', notes: [] }, routes: [] }
-  containers.since([{ ...site, address: '10.0.0.2:80' }], ['a'], 0)
+  const labeled = { container: { name: 'blue', host: 'a', notes: [] }, routes: [] }
+  containers.since([{ ...labeled, address: '10.0.0.2:80' }], ['a'], 0)
   expect(
-    containers.since([{ ...site, reason: { code: 'container-not-taken' } }], ['a'], 60_000),
+    containers.since([{ ...labeled, reason: { code: 'container-not-taken' } }], ['a'], 60_000),
   ).toEqual([])
   expect(
-    containers.since([{ ...site, reason: { code: 'container-stopped' } }], ['a'], 61_000),
+    containers.since([{ ...labeled, reason: { code: 'container-stopped' } }], ['a'], 61_000),
   ).toHaveLength(1)
 })

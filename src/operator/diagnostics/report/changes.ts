@@ -21,7 +21,7 @@ const NAMED_MAX = 4
 type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
 type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
-/** The last changes of the site. A change that repeats is listed once, with its number. */
+/** The last changes in the ring. A change that repeats is listed once, with its number. */
 export class Changes {
   /** The newest is first. */
   #list: (Change & { readonly times: number })[] = []

@@ -1,6 +1,6 @@
 import type { ReportChange } from '../../../cluster/api/index.ts'
 import { groupBy } from '../../../base/tools/index.ts'
-import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 
 /** The containers that a host tells in its first moments may have run for long. */
 const FIRST_LIST_MS = 15_000
@@ -12,8 +12,12 @@ export class ContainerChanges {
   #hosts = new Map<string, { readonly sinceMs: number; readonly running: readonly string[] }>()
 
   /** @param alive the names of the alive members. @returns the changes since the last call */
-  since(sites: readonly ContainerSite[], alive: readonly string[], atMs: number): ReportChange[] {
-    const byHost = groupBy(sites, ({ container }) => container.host)
+  since(
+    labeledServers: readonly LabeledServerStatus[],
+    alive: readonly string[],
+    atMs: number,
+  ): ReportChange[] {
+    const byHost = groupBy(labeledServers, ({ container }) => container.host)
     const before = this.#hosts
     this.#hosts = new Map()
     return alive.flatMap(host => {

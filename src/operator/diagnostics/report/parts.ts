@@ -93,26 +93,30 @@ function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
 
 /** Lists the containers that ask for requests, and have no pool for them. Undefined if there is none. */
 export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
-  const sites = (facts.containers ?? []).filter(isRefused)
-  const worstFirst = sites.toSorted(
+  const labeledServers = (facts.containers ?? []).filter(isRefused)
+  const worstFirst = labeledServers.toSorted(
     (a, b) => Number(b.isBlocked === true) - Number(a.isBlocked === true),
   )
-  const refusals = worstFirst.slice(0, REFUSALS_MAX).flatMap(site => {
-    const { container, routes, reason } = site
-    const [alert] = caseAlerts({ facts, name: container.name, site })
+  const refusals = worstFirst.slice(0, REFUSALS_MAX).flatMap(labeled => {
+    const { container, routes, reason } = labeled
+    const [alert] = caseAlerts({ facts, name: container.name, labeled })
     return alert && reason ? { container, routes, code: reason.code, sentence: sentenceOf(alert) } : []
   })
   return refusals.length === 0 ? undefined : refusals
 }
 
-export function isRefused(site: Case['site']): boolean {
-  return site?.reason !== undefined && site.pool === undefined && site.reason.code !== 'container-off'
+export function isRefused(labeled: Case['labeled']): boolean {
+  return (
+    labeled?.reason !== undefined &&
+    labeled.pool === undefined &&
+    labeled.reason.code !== 'container-off'
+  )
 }
 
 /** True for a server that HAProxy should have: its service is not ready, and its member has not left or is drained. */
 function isMissing(about: Case): boolean {
-  const { member, service, site } = about
-  if (site !== undefined) return true
+  const { member, service, labeled } = about
+  if (labeled !== undefined) return true
   // Replicas come and go by plan, and a host may have none.
   const isReplica =
     service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
@@ -120,15 +124,15 @@ function isMissing(about: Case): boolean {
   return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
 }
 
-function idOf(pool: string, { name, server, service, member, site }: Case): string {
+function idOf(pool: string, { name, server, service, member, labeled }: Case): string {
   const announced = member?.endpoints.find(endpoint => endpoint.pool === pool)
   const port = parseHostPort(server?.address ?? '', 0)?.port || service?.port || announced?.port
-  const owner = site === undefined ? (member?.name ?? name) : `${site.container.host}/${name}`
+  const owner = labeled === undefined ? (member?.name ?? name) : `${labeled.container.host}/${name}`
   return `${pool}/${owner}${port === undefined ? '' : `:${port}`}`
 }
 
 function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
-  const { name, server, member, site } = about
+  const { name, server, member, labeled } = about
   // HAProxy's trouble is shown at the balancer, not at each server.
   const alerts = caseAlerts(about).filter(({ code }) => code !== 'haproxy-down')
   const error = alerts.find(({ level }) => level === 'error')
@@ -143,8 +147,8 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
   return {
     id: idOf(pool, about),
     name: server?.name ?? name,
-    member: member?.name ?? site?.container.host,
-    container: site?.container,
+    member: member?.name ?? labeled?.container.host,
+    container: labeled?.container,
     address: server?.address,
     state,
     needsLook: error !== undefined,
@@ -173,11 +177,11 @@ function stateOf({ server, drain }: Case): ReportServer['state'] {
 }
 
 function whyUnreachable(
-  { server, member, facts, site }: Case,
+  { server, member, facts, labeled }: Case,
   canAskOthers: boolean,
 ): string | undefined {
-  if (site !== undefined && member === undefined)
-    return `Others have started it. Ask Docker on ${site.container.host}.`
+  if (labeled !== undefined && member === undefined)
+    return `Others have started it. Ask Docker on ${labeled.container.host}.`
   if (server?.source?.list !== undefined) return `It has no agent. It comes from ${server.source.list}.`
   if (member?.status !== 'alive') return 'Its agent does not answer.'
   if (member.endpoints.some(({ state }) => state === 'plain'))
@@ -205,7 +209,7 @@ export function remainingServers(pools: readonly ReportPool[], id: string | unde
   return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
 }
 
-/** Sums up a site without trouble. */
+/** Sums up a ring without trouble. */
 export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts): string {
   const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
   if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'

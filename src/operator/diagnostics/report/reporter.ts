@@ -49,14 +49,14 @@ import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
 import { OtherBalancers, toAnswer, type View } from './other-balancers.ts'
 import { Past } from './past.ts'
-import type { SiteTraffic } from './site-traffic.ts'
+import type { RingTraffic } from './ring-traffic.ts'
 import { summaryOf } from './summary.ts'
 import * as parts from './parts.ts'
 
 export interface ReporterDeps {
   readonly sources: Sources
   readonly balancing: BalancerSource
-  readonly traffic: SiteTraffic
+  readonly traffic: RingTraffic
   readonly peers: Peers
   readonly supervisor: Supervisor
   readonly eventLog: EventLog
@@ -71,11 +71,11 @@ export interface ReporterDeps {
   readonly lastApply: () => HealthReport['lastApply']
 }
 
-/** Changes often come together. This pause makes one pass of them. Large sites pause longer. */
+/** Changes often come together. This pause makes one pass of them. Large rings pause longer. */
 const PASS_PAUSE_MS = 50
 /** The same from 1,000 servers. A pass then costs as much as a change in HAProxy, which is more urgent. */
 const HUGE_PASS_PAUSE_MS = 200
-/** Up to this many servers are reported each second. Larger sites are reported less often. */
+/** Up to this many servers are reported each second. Larger rings are reported less often. */
 const SERVERS_PER_SECOND = 40
 /** A pass over 5,000 servers reads 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
 const SERVERS_PER_SECOND_MAX = 200
@@ -83,13 +83,13 @@ const SERVERS_PER_SECOND_MAX = 200
 const QUIET_PASS_SECONDS = 10
 /** An agent with a trouble is asked again after this time. `watched`: a page is open. */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
-/** `muster top` does not keep a stream open. After its request, the site counts as watched for this long. */
+/** `muster top` does not keep a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000
 /** The rate of another balancer counts for this long. */
 const RATE_VALID_MS = 5_000
 const ALERTS_MAX = 20
 
-/** Keeps the report of the whole site up to date: observe the facts, find the alerts and their impact, tell everybody. */
+/** Keeps the report of the whole ring up to date: observe the facts, find the alerts and their impact, tell everybody. */
 export class Reporter {
   readonly past: Past
   readonly #deps: ReporterDeps
@@ -483,7 +483,7 @@ export class Reporter {
         title: `${present}.`,
         sentence: `${present}. ${detail}`,
         server: parts.serverOf(alerts[0]),
-        isRefusal: alerts.every(({ about }) => parts.isRefused(about?.site)) || undefined,
+        isRefusal: alerts.every(({ about }) => parts.isRefused(about?.labeled)) || undefined,
       })),
       addresses: parts.addressesFor(balancing.settings()),
       balancers: parts.balancersFor(facts, all, firing.own),

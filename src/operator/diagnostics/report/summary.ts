@@ -1,4 +1,4 @@
-/** Makes the summary of the site from what each balancer says of its users. */
+/** Makes the summary of the ring from what each balancer says of its users. */
 import { EVIDENCE, type Summary } from '../../../cluster/api/index.ts'
 import { formatAge, formatCount, ifKnown, say, sumOf, utc } from '../../../base/tools/index.ts'
 import { inSentence } from '../alerts/groups.ts'

@@ -184,7 +184,7 @@ export class TrafficWatch {
     return this.#samples.flatMap(({ pools }) => pools.get(pool) ?? [])
   }
 
-  /** Each pool has its own share. Otherwise a large site would hide the end of a small one. */
+  /** Each pool has its own share. Otherwise a large pool would hide the end of a small one. */
   #failsOften(pool: string): boolean {
     const samples = this.#samplesOf(pool)
     const earlyEnds = this.#samples.flatMap(sample => sample.earlyEnds.filter(end => end.pool === pool))

@@ -8,7 +8,7 @@ import {
 } from '../../../cluster/api/index.ts'
 import { toOneLine } from '../../../base/tools/index.ts'
 import type { Detection } from '../../../balancer/pool/index.ts'
-import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import { addressBalancerText, addressRole } from '../../../balancer/vip/sentences.ts'
 import { addressesIn } from '../alerts/addresses.ts'
 import { fromRaised, sentenceOf } from '../alerts/alert.ts'
@@ -95,7 +95,7 @@ function addressEvidence(node: string, address: AddressReport): WhyEvidence {
   return block('shared address', ip, node, { active, movingTo, balancers })
 }
 
-function containerEvidence({ container, routes, address }: ContainerSite): WhyEvidence {
+function containerEvidence({ container, routes, address }: LabeledServerStatus): WhyEvidence {
   const { name, host, project, service, image, health } = container
   return block('container', name, host, { project, service, image, health, routes, address })
 }

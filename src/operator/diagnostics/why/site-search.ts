@@ -1,6 +1,6 @@
 /** Finds what a host name, a container's name or a Compose service stands for. */
 import type { BalancerSettings } from '../../../balancer/haproxy/index.ts'
-import { type ContainerSite, coversHost, coversPath } from '../../../balancer/routes/index.ts'
+import { type LabeledServerStatus, coversHost, coversPath } from '../../../balancer/routes/index.ts'
 import type { Facts } from '../alerts/facts.ts'
 import type { Sources } from './sources.ts'
 
@@ -23,11 +23,11 @@ export function findSites(
     return coversHost(pattern, host) && (path === undefined || coversPath(ownPath, `${path}$`))
   }
   // A container in a pool counts only if the requests really go there. A more exact route can have them.
-  const matches = (site: ContainerSite) =>
-    namesOf(site).includes(searchTerm) ||
-    (balancer !== undefined && site.pool !== undefined
-      ? routes.some(({ pool }) => pool === site.pool)
-      : site.routes.some(isOfHost))
+  const matches = (labeled: LabeledServerStatus) =>
+    namesOf(labeled).includes(searchTerm) ||
+    (balancer !== undefined && labeled.pool !== undefined
+      ? routes.some(({ pool }) => pool === labeled.pool)
+      : labeled.routes.some(isOfHost))
   return { containers: containers().filter(matches), routes }
 }
 
@@ -35,7 +35,7 @@ export function findSites(
 export function namesOf({
   container: { name, host, project, service },
   pool,
-}: ContainerSite): string[] {
+}: LabeledServerStatus): string[] {
   return [
     name,
     `${host}/${name}`,

@@ -9,7 +9,7 @@ import type {
 import type { Clock, Log } from '../../../base/tools/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
-import type { ContainerSite } from '../../../balancer/routes/index.ts'
+import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Overview } from '../../../replicas/autoscaler/index.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
@@ -52,7 +52,7 @@ export interface Sources {
   readonly eventLog: Pick<EventLog, 'read' | 'problem'>
   readonly services: () => readonly ServiceStatus[]
   /** The containers with labels: on a balancer those of all hosts, otherwise those of this host. */
-  readonly containers: () => readonly ContainerSite[]
+  readonly containers: () => readonly LabeledServerStatus[]
   /** The alerts that the parts of this agent raise. */
   readonly raised: () => RaisedAlert[]
   /** The errors of the other balancers. Empty if this node is not a balancer. */

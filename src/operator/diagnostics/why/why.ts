@@ -82,14 +82,14 @@ function withCertificate(alerts: Alert[], facts: Facts, { certificates }: Source
   return alert.level === 'ok' ? [...others, alert] : [alert, ...others]
 }
 
-function missingServerReport({ name, member, service, site }: Case): ServerReport {
-  if (site?.reason !== undefined)
+function missingServerReport({ name, member, service, labeled }: Case): ServerReport {
+  if (labeled?.reason !== undefined)
     return {
       name,
-      container: site.container,
-      address: site.address ?? '-',
+      container: labeled.container,
+      address: labeled.address ?? '-',
       state: 'down',
-      reason: toSentence(site.reason),
+      reason: toSentence(labeled.reason),
     }
   const ip = parseHostPort(member?.address ?? '', 0)?.host
   const { port, reason, failure } = service ?? {}

@@ -5,7 +5,7 @@ import { type Case, type CaseWith, poolText } from '../cases.ts'
 import { toSentence } from '../to-sentence.ts'
 import { typesOf } from './parts.ts'
 
-type SiteCase = CaseWith<'site'>
+type ContainerCase = CaseWith<'labeled'>
 
 /** The words for each reason. With `isWrong`, somebody must repair the container, even if a replica serves. */
 const REASONS: Record<ContainerReason['code'], { title: Title; isWrong?: true }> = {
@@ -27,28 +27,28 @@ const REASONS: Record<ContainerReason['code'], { title: Title; isWrong?: true }>
   'container-port-outer': { title: has('the wrong port'), isWrong: true },
 }
 
-export const CONTAINER_ALERTS = typesOf<SiteCase>('container')({
+export const CONTAINER_ALERTS = typesOf<ContainerCase>('container')({
   'container-out': {
     level: about => {
-      if (about.site.reason?.code === 'container-off') return 'ok'
-      return rowOf(about)?.isWrong || about.site.isBlocked ? 'error' : 'notice'
+      if (about.labeled.reason?.code === 'container-off') return 'ok'
+      return rowOf(about)?.isWrong || about.labeled.isBlocked ? 'error' : 'notice'
     },
     sentence: about =>
-      say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${about.site.reason && toSentence(about.site.reason)}${closedText(about)}`,
-    impact: ({ site }) => (site.isBlocked ? 'no-site' : undefined),
+      say`${containerText(about)} gets no requests${ifKnown` for ${wantedText(about)}`}: ${about.labeled.reason && toSentence(about.labeled.reason)}${closedText(about)}`,
+    impact: ({ labeled }) => (labeled.isBlocked ? 'no-site' : undefined),
     title: about => rowOf(about)?.title ?? has('a problem'),
-    advice: ({ site }) =>
-      site.pool === undefined
+    advice: ({ labeled }) =>
+      labeled.pool === undefined
         ? undefined
         : [
-            say`Read its log, on ${site.container.host}.`,
-            shell`docker logs --tail 50 ${site.container.name}`,
+            say`Read its log, on ${labeled.container.host}.`,
+            shell`docker logs --tail 50 ${labeled.container.name}`,
           ],
   },
   'admission-refused': {
     level: 'error',
-    sentence: ({ site }) => say`${site.reason && toSentence(site.reason)}`,
-    impact: ({ site }) => (site.reason?.code === 'host-not-listed' ? 'no-site' : undefined),
+    sentence: ({ labeled }) => say`${labeled.reason && toSentence(labeled.reason)}`,
+    impact: ({ labeled }) => (labeled.reason?.code === 'host-not-listed' ? 'no-site' : undefined),
     title: is('refused by the balancer'),
   },
   'container-unknown': {
@@ -64,30 +64,30 @@ export const CONTAINER_ALERTS = typesOf<SiteCase>('container')({
   },
   'container-notes': {
     level: 'intended',
-    sentence: about => say`${containerText(about)}: ${about.site.container.notes.join('; ')}`,
+    sentence: about => say`${containerText(about)}: ${about.labeled.container.notes.join('; ')}`,
   },
 })
 
 /** True for a container that is on its way into traffic. */
-export function isStartingContainer({ site }: Case): boolean {
+export function isStartingContainer({ labeled }: Case): boolean {
   return ['container-starting', 'container-unchecked', 'container-not-taken'].includes(
-    site?.reason?.code ?? '',
+    labeled?.reason?.code ?? '',
   )
 }
 
-function rowOf({ site }: SiteCase) {
-  return Object.entries(REASONS).find(([code]) => code === site.reason?.code)?.[1]
+function rowOf({ labeled }: ContainerCase) {
+  return Object.entries(REASONS).find(([code]) => code === labeled.reason?.code)?.[1]
 }
 
-function containerText({ site }: SiteCase): string {
-  const kind = site.reason?.code === 'container-of-swarm' ? 'service' : 'container'
-  return say`${kind} ${site.container.name} on ${site.container.host}`
+function containerText({ labeled }: ContainerCase): string {
+  const kind = labeled.reason?.code === 'container-of-swarm' ? 'service' : 'container'
+  return say`${kind} ${labeled.container.name} on ${labeled.container.host}`
 }
 
-function closedText({ site }: SiteCase): string {
-  return ifKnown`. Also add ${site.unlistedHost && quoteLine(site.unlistedHost)} to balancer.labels.hosts: until then, this balancer treats it like any unknown name`
+function closedText({ labeled }: ContainerCase): string {
+  return ifKnown`. Also add ${labeled.unlistedHost && quoteLine(labeled.unlistedHost)} to balancer.labels.hosts: until then, this balancer treats it like any unknown name`
 }
 
-function wantedText({ site, facts }: SiteCase) {
-  return site.routes.length ? site.routes : poolText(facts, site.pool)
+function wantedText({ labeled, facts }: ContainerCase) {
+  return labeled.routes.length ? labeled.routes : poolText(facts, labeled.pool)
 }

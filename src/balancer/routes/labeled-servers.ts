@@ -1,11 +1,11 @@
 /** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
 import type { ReportContainer } from '../../cluster/api/index.ts'
 import type { Admission } from './admission.ts'
-import type { LabeledContainer, Site } from './labeled-container.ts'
+import type { LabeledContainer, LabeledPort } from './labeled-container.ts'
 import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
 
 /** Requests that a container wants, and what becomes of them. */
-export interface ContainerSite {
+export interface LabeledServerStatus {
   readonly container: ReportContainer
   /** For example `example.org/api`. */
   readonly routes: readonly string[]
@@ -36,11 +36,11 @@ export interface MemberContainers {
   readonly containers: readonly LabeledContainer[]
 }
 
-/** Returns at least one site for each container. @param decided undefined on a host without a balancer */
-export function containerSites(
+/** Returns at least one server for each container. @param decided undefined on a host without a balancer */
+export function labeledServers(
   { member, isAlive, containers }: MemberContainers,
   decided?: Decided,
-): ContainerSite[] {
+): LabeledServerStatus[] {
   const unlisted = new Map(
     decided?.admission.refusals.flatMap(refusal =>
       refusal.code === 'host-not-listed' && refusal.member === member
@@ -48,33 +48,33 @@ export function containerSites(
         : [],
     ),
   )
-  return containers.flatMap(({ sites, ...names }) => {
+  return containers.flatMap(({ ports, ...names }) => {
     const container = { ...names, host: member }
-    if (decided === undefined) return sites.map(site => ({ container, ...site }))
-    return sites.flatMap(site => judge(container, site, isAlive, decided, unlisted))
+    if (decided === undefined) return ports.map(labeled => ({ container, ...labeled }))
+    return ports.flatMap(labeled => judge(container, labeled, isAlive, decided, unlisted))
   })
 }
 
 /** @param unlisted maps the member's routes that labels may not take to their host names */
 function judge(
   container: ReportContainer,
-  site: Site,
+  labeled: LabeledPort,
   isAlive: boolean,
   decided: Decided,
   unlisted: ReadonlyMap<string, string>,
-): ContainerSite[] {
+): LabeledServerStatus[] {
   const { admission, refusedServers } = decided
-  const { pool, address } = site
+  const { pool, address } = labeled
   const notTaken = { code: isAlive ? 'container-not-taken' : 'container-host-silent' } as const
   const isBlocked = (routes: readonly string[]) => routes.some(route => admission.blocked.has(route))
   if (pool === undefined)
     return [
       {
         container,
-        routes: site.routes,
-        reason: site.reason ?? notTaken,
-        isBlocked: isBlocked(site.routes),
-        unlistedHost: site.routes.map(route => unlisted.get(route)).find(Boolean),
+        routes: labeled.routes,
+        reason: labeled.reason ?? notTaken,
+        isBlocked: isBlocked(labeled.routes),
+        unlistedHost: labeled.routes.map(route => unlisted.get(route)).find(Boolean),
       },
     ]
   const ofPool = admission.refusals.flatMap(refusal =>
@@ -84,18 +84,18 @@ function judge(
   )
   // Each replica has the same refusals. A member must not get more rows than it has told routes.
   const byRoute = new Map(ofPool.map(row => [row.reason.route, row]))
-  const refused = [...byRoute.values()].slice(0, Math.max(1, site.routes.length))
-  const isSite = site.routes.length > 0
-  const routes = site.routes.filter(route => !refused.some(other => other.reason.route === route))
+  const refused = [...byRoute.values()].slice(0, Math.max(1, labeled.routes.length))
+  const hasRoutes = labeled.routes.length > 0
+  const routes = labeled.routes.filter(route => !refused.some(other => other.reason.route === route))
   if (refused.length > 0 && routes.length === 0) return refused
   const refusal = refusedServers.find(
     other => 'address' in other && 'pool' in other && other.address === address && other.pool === pool,
   )
-  const isOpen = isSite
+  const isOpen = hasRoutes
     ? admission.admitted.some(claim => claim.pool === pool && claim.member === container.host)
     : admission.settings.labels.pools.includes(pool)
   const hasServer = isOpen && address !== undefined && decided.hasServer(pool, address)
-  const ownReason = isAlive ? site.reason : undefined // the last news of a silent host may be old
+  const ownReason = isAlive ? labeled.reason : undefined // the last news of a silent host may be old
   const reason =
     ownReason ??
     (refusal && { ...refusal, container: container.name }) ??

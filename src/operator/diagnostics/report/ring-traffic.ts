@@ -34,7 +34,7 @@ import {
 } from '../traffic/traffic-store.ts'
 import { Timeline } from './timeline.ts'
 
-export interface SiteTrafficDeps extends AskDeps {
+export interface RingTrafficDeps extends AskDeps {
   readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer'>
   readonly store: TrafficStore
   /** The setting `access_log`. */
@@ -86,8 +86,8 @@ const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
  * The traffic of all balancers. Each one keeps only its own, and asks the others while somebody looks.
  * So nothing is sent while no page is open.
  */
-export class SiteTraffic {
-  readonly #deps: SiteTrafficDeps
+export class RingTraffic {
+  readonly #deps: RingTrafficDeps
   readonly #past = new Timeline<{ readonly atMs: number; readonly json: string }>(PAST.charactersMax)
   readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
   readonly #asking = new Map<string, Promise<void>>()
@@ -97,7 +97,7 @@ export class SiteTraffic {
   #hasLog = true
   #keptAtMs = 0
 
-  constructor(deps: SiteTrafficDeps) {
+  constructor(deps: RingTrafficDeps) {
     this.#deps = deps
   }
 
