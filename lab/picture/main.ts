@@ -2,7 +2,7 @@
  * Makes pictures of the dashboard beside real agents and HAProxy: with one site and with 30, well and in trouble,
  * wide and on a phone, light and dark. Renews those in docs/. Needs root.
  *
- * `npm run picture -- [--into DIRECTORY] [--scene single|many] [--step]`. `--step` waits for Enter before the trouble, and
+ * `npm run picture -- [--into DIRECTORY] [--scene single|many] [--step]`. `--step` waits for Enter before the fault, and
  * before the end.
  */
 import { execFileSync } from 'node:child_process'
@@ -26,7 +26,7 @@ const IN_DOCS = {
   'single-trouble-wide-light': 'dashboard.png',
   'many-trouble-wide-light': 'dashboard-sites.png',
 }
-/** The charts show this much traffic before the trouble, and a third of it after it. */
+/** The charts show this much traffic before the fault, and a third of it after it. */
 const CALM_MS = 90_000
 /** The page needs this time for its requests. */
 const SETTLE_MS = 2_500

@@ -1,6 +1,6 @@
 /**
  * Two balancers with a shared address, and four hosts with Docker. 29 sites come from the labels of 100 containers,
- * and one is a service with `scale`. The trouble: the checkout of the shop fails, and the wiki is stopped.
+ * and one is a service with `scale`. The fault: the checkout of the shop fails, and the wiki is stopped.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** One balancer, and one pool of three servers. The trouble: one of them keeps crashing. */
+/** One balancer, and one pool of three servers. The fault: one of them keeps crashing. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Scope } from '../../src/base/tools/index.ts'

@@ -10,7 +10,7 @@ export const APP = join(import.meta.dirname, 'app.mjs')
 export interface Scene {
   readonly balancer: TierAgent
   hurt(): Promise<void>
-  /** More pictures of the trouble, by name. Each step goes on from the page that the last one has left. */
+  /** More pictures of the fault, by name. Each step goes on from the page that the last one has left. */
   readonly steps: Readonly<Record<string, (page: Page) => Promise<void>>>
 }
 

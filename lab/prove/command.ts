@@ -21,7 +21,7 @@ import {
   SCENARIOS,
   SOCKET_VARIABLE,
   SPLITS,
-  TROUBLES,
+  DISRUPTIONS,
   WORDS,
 } from './options.ts'
 
@@ -62,7 +62,7 @@ export const command: CommandSpec = {
     option('--hosts-balance', 'scale: each host is a balancer, too'),
     option(
       '--acts <LIST>',
-      `scale: some of ${TROUBLES.join(', ')}; address --faults: some of ${[...FAULTS, ...SPLITS].join(', ')} (default: all)`,
+      `scale: some of ${DISRUPTIONS.join(', ')}; address --faults: some of ${[...FAULTS, ...SPLITS].join(', ')} (default: all)`,
     ),
     option('--quick', 'scale: only one power cut and one drain'),
     option(

@@ -54,7 +54,7 @@ test('the scenario scale has one replica more than hosts, and all acts', () => {
     kind: 'scale',
     replicas: 3,
     containers: true,
-    troubles: ['power-cut', 'freeze', 'split', 'drain', 'shutdown', 'hang', 'overload', 'agent'],
+    disruptions: ['power-cut', 'freeze', 'split', 'drain', 'shutdown', 'hang', 'overload', 'agent'],
   })
 })
 

@@ -9,7 +9,7 @@ export const SCENARIOS = ['churn', 'reload', 'crash', 'agent', 'haproxy', 'drain
 export type ScenarioName = (typeof SCENARIOS)[number]
 
 /** The things that `muster prove scale` does to hosts, replicas and balancers. */
-export const TROUBLES = [
+export const DISRUPTIONS = [
   'power-cut',
   'freeze',
   'split',
@@ -19,7 +19,7 @@ export const TROUBLES = [
   'overload',
   'agent',
 ] as const
-export type Trouble = (typeof TROUBLES)[number]
+export type Disruption = (typeof DISRUPTIONS)[number]
 
 /** The things that `muster prove address --faults` does to the active balancer of the address, several times each. */
 export const FAULTS = [
@@ -79,8 +79,8 @@ export interface ScaleOptions extends LoadOptions {
   readonly containers: boolean
   /** Each host is a balancer, too. */
   readonly hostsBalance: boolean
-  readonly troubles: readonly Trouble[]
-  /** Only a power cut and a drain, instead of `troubles`. */
+  readonly disruptions: readonly Disruption[]
+  /** Only a power cut and a drain, instead of `disruptions`. */
   readonly isQuick: boolean
 }
 
@@ -245,7 +245,7 @@ function scaleOf(typed: TypedOptions, command: readonly string[] | undefined): P
     replicas: toInteger('replicas', typed.replicas, hosts, REPLICAS_MAX) ?? hosts + 1,
     containers: typed.containers === true,
     hostsBalance: typed.hostsBalance === true,
-    troubles: acts?.split(',').map(word => toChoice('--acts', word, TROUBLES)) ?? TROUBLES,
+    disruptions: acts?.split(',').map(word => toChoice('--acts', word, DISRUPTIONS)) ?? DISRUPTIONS,
     isQuick: quick === true,
   }
 }

@@ -3,14 +3,14 @@
  * a seed. A minute after each fault, and after its end, every view has to agree with the truth, and every event has to have
  * reached every member that could be reached. As root; `-- --minutes 30 --seed 7 --each 10`.
  *
- * With `--verdict`, it checks the status of two balancers instead: `verdict/run.ts`.
+ * With `--status`, it checks the status of two balancers instead: `status/run.ts`.
  */
 import { parseArgs } from 'node:util'
 import { seededRandom, systemRandom } from '../../src/base/tools/index.ts'
 import { drawFault, type Fault } from './faults.ts'
 import { SoakRing } from './ring.ts'
 import { discord, unheard } from './truth.ts'
-import { runVerdict } from './verdict/run.ts'
+import { checkStatus } from './status/run.ts'
 
 const AGREE_MS = 60_000
 const LOOK_MS = 1_000
@@ -20,7 +20,7 @@ const { values } = parseArgs({
     minutes: { type: 'string', default: '30' },
     seed: { type: 'string', default: String(systemRandom.below(2 ** 31)) },
     each: { type: 'string', default: '10' },
-    verdict: { type: 'boolean' },
+    status: { type: 'boolean' },
     only: { type: 'string', default: '' },
     verbose: { type: 'boolean' },
     help: { type: 'boolean', short: 'h' },
@@ -96,11 +96,11 @@ async function main(): Promise<number> {
 if (values.help === true) {
   console.log(
     'npm run soak -- [--minutes 30] [--seed N] [--each 10]     e.g. npm run soak -- --minutes 5 --each 3\n' +
-      'npm run soak -- --verdict [--minutes 30] [--seed N] [--only REGEX] [--verbose]     the status against the ledger of a load',
+      'npm run soak -- --status [--minutes 30] [--seed N] [--only REGEX] [--verbose]     the status against the ledger of a load',
   )
-} else if (values.verdict === true) {
+} else if (values.status === true) {
   const [minutes, seed] = [Number(values.minutes), Number(values.seed)]
-  process.exitCode = await runVerdict({
+  process.exitCode = await checkStatus({
     seed,
     minutes,
     only: new RegExp(values.only),

@@ -74,7 +74,7 @@ function grafanaQueries(): string[] {
     .map(({ expr }) => expr.replaceAll('$balancer', 'lb-1').replaceAll('$__rate_interval', '1m'))
 }
 
-test('Prometheus has data for each panel, and each alert follows its trouble', {
+test('Prometheus has data for each panel, and each alert follows its fault', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()

@@ -50,7 +50,7 @@ async function flawsOf(page: Page): Promise<string[]> {
 for (const [state, report] of Object.entries(REPORTS))
   for (const [view, options] of Object.entries(VIEWS))
     test(`everybody can read the state "${state}" in the view "${view}"`, {
-      tags: `${state} ${view}` === 'troubles light' ? [] : ['long'],
+      tags: `${state} ${view}` === 'faults light' ? [] : ['long'],
     }, async () => {
       await using agent = await ScriptedAgent.start(report)
       await using page = await openPage(browser, agent.link(), options)
@@ -69,8 +69,8 @@ for (const [state, report] of Object.entries(REPORTS))
       expect(await flawsOf(page)).toEqual([])
     })
 
-test('the page shows a second trouble, foreign texts as short plain text, and 200 servers as dots', async () => {
-  await using agent = await ScriptedAgent.start(REPORTS.troubles)
+test('the page shows a second fault, foreign texts as short plain text, and 200 servers as dots', async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.faults)
   await using page = await openPage(browser, agent.link())
   expect(await page.locator('.alerts li > :not(.mark, .mute)').allInnerTexts()).toEqual([
     'the certificate of shop.example ends in 3 days.',
@@ -175,7 +175,7 @@ test('what the metrics lack is one click away, and a card has the facts of a con
   )
 })
 
-test('a mute takes the colour from one trouble, and does not hold while requests fail', async () => {
+test('a mute takes the colour from one fault, and does not hold while requests fail', async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, agent.link())
   await button(page, 'Mute').click()

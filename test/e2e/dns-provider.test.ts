@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { NameServer } from '../../lab/harness/name-server.ts'
 import { askMany, LONG_TIMEOUT_CHECK, poolOf, Tier } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { registryConformance, untilServing, untilWarning } from '../support/registry-conformance.ts'
+import { registryConformance, untilServing, untilAlert } from '../support/registry-conformance.ts'
 
 /** The part of a rig for a system that has one list of hosts. */
 function listedHosts(tier: Tier, write: (ips: string[]) => Promise<void> | void) {
@@ -90,7 +90,7 @@ test('SRV records give ports and weights, and a lower priority serves only when 
     pools: { web: { check: LONG_TIMEOUT_CHECK, from: { dns: '_http._tcp.test' } } },
   })
   await untilServing(balancer, [address(2), address(3)])
-  await untilWarning(balancer, /"gone.test" has no address/)
+  await untilAlert(balancer, /"gone.test" has no address/)
   expect((await poolOf(balancer)).map(({ name }) => name)).toEqual(
     ['a', 'b', 'c'].map(host => `${host}.test:${web}`),
   )
@@ -121,7 +121,7 @@ test('apply changes the name server, and says so if the new one does not answer'
       pools: { web: { check: LONG_TIMEOUT_CHECK, from: { dns: 'web.test' } } },
     },
   )
-  await untilWarning(
+  await untilAlert(
     balancer,
     /cannot use the DNS name web.test: .*name server [\d.]+ refuses the connection/,
   )

@@ -43,10 +43,10 @@ async function untilPool(tier: Tier, balancer: TierAgent, ...servers: (number | 
   )
 }
 
-function untilWarning(balancer: TierAgent, wanted: RegExp) {
+function untilAlert(balancer: TierAgent, wanted: RegExp) {
   return eventually(
     () => balancer.status(),
-    status => sentencesIn(status).some(warning => wanted.test(warning)),
+    status => sentencesIn(status).some(alert => wanted.test(alert)),
   )
 }
 
@@ -77,10 +77,10 @@ test.concurrent('servers come and go by a file, a broken file changes nothing, a
 
   writeFileSync(path, '[{"targets": ["')
   const broken = /pool web .*servers.json: it is not JSON, or only half written.* 2 servers/
-  await untilWarning(balancer, broken)
+  await untilAlert(balancer, broken)
   await killAgent(tier, balancer)
   balancer = tier.startAgain('lb', 1)
-  await untilWarning(balancer, broken)
+  await untilAlert(balancer, broken)
   await untilReady(balancer, [address(tier, 3)])
   const why = await tier.ask(balancer, 'why', address(tier, 3)).catch(String)
   expect(why).toMatch(/takes traffic in pool web: listed in \S+servers.json/)
@@ -118,11 +118,11 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
   await expect(apply({ file: '../*.json' })).rejects.toThrow(/must be one file/)
   await expect(apply({ file: '../a.yml' })).rejects.toThrow(/YAML is not supported/)
   await expect(apply({ file: '../a.json' })).rejects.toThrow(/a.json: it does not exist/)
-  await untilWarning(balancer, /a.json: it does not exist/)
+  await untilAlert(balancer, /a.json: it does not exist/)
   expect(await askMany(tier.site)).toEqual(['member'])
   writeList(tier, 'a.json', [3])
   await untilPool(tier, balancer, 3)
-  await untilWarning(balancer, /^member is not taken into pool web.* ring: true/)
+  await untilAlert(balancer, /^member is not taken into pool web.* ring: true/)
 
   writeList(tier, 'b.json', [2, 4]) // host 2 is the member's
   await apply({ file: '../b.json', ring: true })
@@ -148,7 +148,7 @@ test.concurrent('while the list cannot be read, an untrusted peer at the address
   const balancer = balancerWith(tier, { file: '../servers.json' })
   await untilPool(tier, balancer, 2, 3, 4)
   rmSync(path)
-  await untilWarning(balancer, /cannot use/)
+  await untilAlert(balancer, /cannot use/)
 
   await tier.signal('web-2-web', 'KILL')
   await eventually(

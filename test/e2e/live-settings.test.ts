@@ -84,14 +84,14 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
     const read = () => (how === 'SIGHUP' ? tier.signal('solo', 'HUP') : muster(agent, 'apply'))
     await read()
     const said = 'the configuration was not applied; the previous one stays in force: '
-    const warnings = sentencesIn(
+    const alerts = sentencesIn(
       await eventually(
         () => agent.status(),
         status => sentencesIn(status).length === 1,
       ),
     )
-    expect(warnings[0]).toContain(said)
-    expect(warnings[0]).toContain('min_srvers')
+    expect(alerts[0]).toContain(said)
+    expect(alerts[0]).toContain('min_srvers')
     const doctor = await muster(agent, 'doctor')
     expect([doctor.code, doctor.stdout]).toEqual([1, expect.stringContaining(said)])
     const { stdout } = await muster(agent, 'history', '--kind', 'command')

@@ -99,7 +99,7 @@ test('a server without a check is out soon after its host dies, and stays while 
   )
 })
 
-test('a server that only the template lists is a trouble while it is down, and muster why knows its name', async () => {
+test('a server that only the template lists is a fault while it is down, and muster why knows its name', async () => {
   await using tier = await Tier.open()
   const lines = `  server old ${tier.ip(2)}:3000 check\n  server gone ${tier.ip(3)}:3000 check inter 200\n`
   tier.web('old', 2)
@@ -111,7 +111,7 @@ test('a server that only the template lists is a trouble while it is down, and m
   await expect(tier.ask(lb, 'why', 'gone')).rejects.toThrow("fails HAProxy's health check")
 })
 
-test('a pool whose only server the template has disabled is no trouble, and drain says where that server is', async () => {
+test('a pool whose only server the template has disabled is no fault, and drain says where that server is', async () => {
   await using tier = await Tier.open()
   const lb = balancerWith(
     tier,

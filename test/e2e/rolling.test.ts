@@ -189,10 +189,8 @@ test('a server that stops names a frozen balancer and waits for it until the dea
   await eventually(
     async () => sentencesIn(await leaving.status()),
     // On a busy machine, the other balancers can also be late.
-    warnings =>
-      warnings.some(warning =>
-        /^web is being stopped and waits for an answer from .*lb-3$/.test(warning),
-      ),
+    alerts =>
+      alerts.some(alert => /^web is being stopped and waits for an answer from .*lb-3$/.test(alert)),
     20,
   )
   await leaving.process.exited

@@ -91,7 +91,7 @@ async function openSite(servers: number) {
   }
 }
 
-async function warningsOf(agent: TierAgent): Promise<string> {
+async function alertTextsOf(agent: TierAgent): Promise<string> {
   return JSON.stringify(sentencesIn(await agent.status()))
 }
 
@@ -177,14 +177,14 @@ test('one of two balancers calls; the other takes over when its command fails, o
       .filter(call => call.endsWith('3'))
       .slice(0, 3),
   ).toEqual(['lb-1 3', 'lb-1 3', 'lb-2 3'])
-  expect(await warningsOf(first)).toMatch(/exit status 3.*no such group.*lb-2 makes the next call/)
+  expect(await alertTextsOf(first)).toMatch(/exit status 3.*no such group.*lb-2 makes the next call/)
 
   rmSync(site.path('broken-lb-1'))
   await tier.signal('lb-2', 'KILL')
   await until(() => site.calls().at(-1)?.startsWith('lb-1') === true)
   await eventually(
-    () => warningsOf(first),
-    warnings => !warnings.includes('scale.command'),
+    () => alertTextsOf(first),
+    alerts => !alerts.includes('scale.command'),
   )
   expect(site.calls().at(-1), "the dead balancer's min no longer counts").toMatch(/^lb-1 [123]$/)
 })
@@ -207,8 +207,8 @@ test('a forged number stays within max, a drained server is not missing, and a c
   writeFileSync(site.path('hang'), '')
   await change(tier, lb, '"5s"', '"1s"')
   await eventually(
-    () => warningsOf(lb),
-    warnings => /killed after 1 s.*the cloud is thinking/.test(warnings),
+    () => alertTextsOf(lb),
+    alerts => /killed after 1 s.*the cloud is thinking/.test(alerts),
   )
   expect(await readyIn(lb)).toEqual(['web-1'])
   expect(await tier.ask(lb, 'history', 'scale.command')).toMatch(

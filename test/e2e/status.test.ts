@@ -16,7 +16,7 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 
 const statusOn = async ({ socket }: TierAgent) => (await apiRequest(socket, 'GET /v1/summary')).summary
 
-test('every host says the same about the users, and notify tells the start and the end of a trouble', async () => {
+test('every host says the same about the users, and notify tells the start and the end of a fault', async () => {
   await using tier = await Tier.open()
   const told = join(tier.directory, 'told')
   const notify = `echo "$NOTIFY_STATUS_BEFORE > $NOTIFY_STATUS: $NOTIFY_SUMMARY" >> ${told}`

@@ -53,7 +53,7 @@ async function serversOf(balancer: TierAgent) {
   return (await balancer.status()).balancer?.pools[0]?.servers ?? []
 }
 
-async function warningsOf(balancer: TierAgent): Promise<string> {
+async function alertTextsOf(balancer: TierAgent): Promise<string> {
   return sentencesIn(await balancer.status()).join('\n')
 }
 
@@ -127,7 +127,7 @@ test('the entries survive reloads, a killed HAProxy and a killed agent, with any
   await tier.ask(balancers[2] as TierAgent, 'apply', '--reload') // HAProxy forgets what it has not sent
   balancers[0] = tier.startAgain('lb-1', 1)
   await expectSameServers()
-  for (const balancer of balancers) expect(await warningsOf(balancer)).not.toContain('stick tables')
+  for (const balancer of balancers) expect(await alertTextsOf(balancer)).not.toContain('stick tables')
 })
 
 test('a balancer with another balancer key neither reads nor writes entries, and both say so', {
@@ -143,11 +143,11 @@ test('a balancer with another balancer key neither reads nor writes entries, and
   for (const balancer of balancers) await site.untilReady(balancer)
   await strayed(site.usersAt(ips(tier, 100, 3)), tier.ip(1))
   await strayed(site.usersAt(ips(tier, 120, 5)), tier.ip(2))
-  const untilWarning = (balancer: TierAgent, names: string) =>
-    until(async () => (await warningsOf(balancer)).includes(`its stick tables with ${names}, so`))
-  await untilWarning(first, 'lb-2')
-  await untilWarning(third, 'lb-2')
-  await untilWarning(stranger, 'lb-1 and lb-3')
+  const untilAlert = (balancer: TierAgent, names: string) =>
+    until(async () => (await alertTextsOf(balancer)).includes(`its stick tables with ${names}, so`))
+  await untilAlert(first, 'lb-2')
+  await untilAlert(third, 'lb-2')
+  await untilAlert(stranger, 'lb-1 and lb-3')
   for (const balancer of balancers) {
     await untilEntries(balancer, balancer === stranger ? 5 : 3)
     expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)

@@ -121,7 +121,7 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   await tier.signal('lb-2', 'CONT')
 })
 
-test('the history outlives a killed agent, and old counters raise no trouble', {
+test('the history outlives a killed agent, and old counters raise no alert', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()

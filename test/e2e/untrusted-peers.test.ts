@@ -19,7 +19,7 @@ const untilServer = (balancer: TierAgent, name: string, code: string) =>
       ),
   )
 
-const untilWarning = (agent: TierAgent, text: string) =>
+const untilAlert = (agent: TierAgent, text: string) =>
   eventually(
     () => agent.status(),
     status => sentencesIn(status).some(warning => warning.includes(text)),
@@ -121,7 +121,7 @@ test.concurrent('an agent without a ring key warns if other hosts can reach it',
   await using tier = await Tier.open()
   tier.defaultKey = undefined
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
-  await untilWarning(agent, 'has no ring key')
+  await untilAlert(agent, 'has no ring key')
   expect(agent.process.output).toContain('has no ring key')
   expect((await apiRequest(agent.socket, 'GET /v1/why')).also).toMatchObject([{ code: 'no-ring-key' }])
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()

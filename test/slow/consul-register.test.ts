@@ -17,7 +17,7 @@ import {
 } from '../../lab/harness/tier.ts'
 import { eventually, until } from '../../lab/harness/wait.ts'
 import { fragileService } from '../support/fragile-service.ts'
-import { untilWarning } from '../support/registry-conformance.ts'
+import { untilAlert } from '../support/registry-conformance.ts'
 
 interface Health {
   readonly Node: { readonly Node: string }
@@ -98,7 +98,7 @@ test('consul catalog sees a service come and go, and the entry outlives its agen
 
   await consul.kill()
   const sentence = /cannot keep web up to date in Consul's service shop: .* refuses the connection/
-  await untilWarning(web, sentence)
+  await untilAlert(web, sentence)
   await expect(tier.ask(web, 'doctor')).rejects.toThrow(sentence)
   expect(await tier.ask(web, 'why', 'web').catch(String)).toMatch(sentence)
   await tier.ask(web, 'restart', 'web')
@@ -217,7 +217,7 @@ test('a token without the right is named, a better one needs no restart, and a f
   writeFileSync(good, await consul.token('service "web" { policy = "write" }'))
   const providers = { consul: { address: consul.address, token_file: weak } }
   const web = server(tier, consul, 2, { stop: { drain: '1h' } }, { providers })
-  await untilWarning(web, /answers 403.* needs a token with service "web" \{ policy = "write" \}/)
+  await untilAlert(web, /answers 403.* needs a token with service "web" \{ policy = "write" \}/)
   const pid = await pidOf(web)
 
   await apply(tier, web, 'weak.token', 'good.token')

@@ -18,7 +18,7 @@ import {
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { addService, openHosts, POD_HOSTS, ROLE, startCluster } from '../support/kubernetes.ts'
-import { untilWarning } from '../support/registry-conformance.ts'
+import { untilAlert } from '../support/registry-conformance.ts'
 
 const WEB = `${DEPLOYMENTS}/web`
 const AUTOSCALERS = '/apis/autoscaling/v2/namespaces/prod/horizontalpodautoscalers'
@@ -43,7 +43,7 @@ test('a deployment follows the traffic, loses no request in a rollout, goes to z
   await site.untilReplicas(0)
   await eventually(
     () => site.balancer.status(),
-    status => !sentencesIn(status).some(warning => warning.includes('Kubernetes')),
+    status => !sentencesIn(status).some(alert => alert.includes('Kubernetes')),
   )
   expect(await ask(tier.site)).toMatch(/^web-/)
 })
@@ -52,13 +52,13 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
   const withoutAutoscalers = ROLE.replace(/.*horizontalpodautoscalers.*\n/, '')
   await using site = await Site.start({ min: 3, max: 5, concurrency: 2 }, withoutAutoscalers)
   const { cluster, balancer } = site
-  await untilWarning(balancer, /needs the right to list horizontalpodautoscalers in namespace prod/)
+  await untilAlert(balancer, /needs the right to list horizontalpodautoscalers in namespace prod/)
 
   const scaleTargetRef = { apiVersion: 'apps/v1', kind: 'Deployment', name: 'web' }
   const autoscaler = { metadata: { name: 'keda-hpa-web' }, spec: { scaleTargetRef, maxReplicas: 9 } }
   await cluster.ask('POST', AUTOSCALERS, autoscaler)
   await cluster.apply(ROLE)
-  await untilWarning(
+  await untilAlert(
     balancer,
     /HorizontalPodAutoscaler keda-hpa-web sets the replicas of deployment prod\/web/,
   )
@@ -72,7 +72,7 @@ test('a missing right, an autoscaler and a rollout each hold Muster back, and it
     ({ status }) => status.replicas === 2,
   )
   await cluster.ask('DELETE', `${AUTOSCALERS}/keda-hpa-web`)
-  await untilWarning(
+  await untilAlert(
     balancer,
     /should have 3 replicas, but deployment prod\/web keeps 1 until a rollout is over/,
   )

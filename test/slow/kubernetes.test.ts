@@ -23,7 +23,7 @@ import {
   ROLE_WITHOUT_SCALE,
   startCluster,
 } from '../support/kubernetes.ts'
-import { registryConformance, untilServing, untilWarning } from '../support/registry-conformance.ts'
+import { registryConformance, untilServing, untilAlert } from '../support/registry-conformance.ts'
 
 registryConformance(
   'Kubernetes',
@@ -309,7 +309,7 @@ describe('in one cluster', () => {
     const balancer = tier.muster('lb', 1, config, env)
     await untilServing(balancer, [`${tier.ip(2)}:3000`])
     await cluster.ask('DELETE', `${accounts}/muster`)
-    await untilWarning(balancer, /401/)
+    await untilAlert(balancer, /401/)
     await newToken()
     await addPod(cluster, 'web-3', [tier.ip(3)])
     await untilServing(balancer, [`${tier.ip(2)}:3000`, `${tier.ip(3)}:3000`])

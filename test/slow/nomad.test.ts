@@ -24,7 +24,7 @@ import { startNomadProvider } from '../../src/balancer/providers/nomad/nomad-pro
 import type { Workload } from '../../src/balancer/providers/index.ts'
 import { untilListed, untilUnknown } from '../support/follow-provider.ts'
 import { poolContext } from '../support/provider-conformance.ts'
-import { registryConformance, untilWarning } from '../support/registry-conformance.ts'
+import { registryConformance, untilAlert } from '../support/registry-conformance.ts'
 
 const NEVER = new AbortController().signal
 /** A server that is kept by mistake is still in traffic at the end of a test. */
@@ -108,7 +108,7 @@ test('the servers of a node that Nomad has lost stay in traffic while they answe
   await client.run({ count: 2 })
   await untilCount(balancer, 2)
   await client.kill()
-  await untilWarning(balancer, /keeps 2 former servers/)
+  await untilAlert(balancer, /keeps 2 former servers/)
   expect(await askMany(tier.site)).toEqual(['v1'])
 })
 

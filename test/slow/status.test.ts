@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest'
 import type { Machine } from '../../lab/harness/machine-tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { BACKUP } from '../../lab/soak/verdict/compare.ts'
-import { Site } from '../../lab/soak/verdict/site.ts'
+import { BACKUP } from '../../lab/soak/status/compare.ts'
+import { Site } from '../../lab/soak/status/site.ts'
 import { apiRequest, summaryLine, type Summary } from '../../src/cluster/api/index.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 
@@ -36,7 +36,7 @@ async function killServers(site: Site): Promise<void> {
   for (const server of site.tier.servers) await site.signalApps(server, 'KILL')
 }
 
-test('a time without an agent is not known, and its old counters raise no trouble', async () => {
+test('a time without an agent is not known, and its old counters raise no alert', async () => {
   await using site = await Site.open()
   const [lb1, lb2] = balancersOf(site)
   await pause(5)
@@ -61,7 +61,7 @@ test('a time without an agent is not known, and its old counters raise no troubl
   )
 })
 
-test('visitors who get the backup server are harmed, and no balancer calls itself cut off', async () => {
+test('visitors who get the backup server are affected, and no balancer calls itself cut off', async () => {
   await using site = await Site.open()
   await killServers(site)
   const said = await saidIn(site, 30)
@@ -90,7 +90,7 @@ test('a balancer whose link is down does not blame the servers', async () => {
   expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
 })
 
-test('the end of a load test is a change, and no harm', async () => {
+test('the end of a load test is a change, and no outage', async () => {
   await using site = await Site.open()
   const [lb1] = balancersOf(site)
   await pause(69)

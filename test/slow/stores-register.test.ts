@@ -19,7 +19,7 @@ import type { Registered } from '../../src/balancer/providers/registrar.ts'
 import { untilListed } from '../support/follow-provider.ts'
 import { fragileService } from '../support/fragile-service.ts'
 import { poolContext } from '../support/provider-conformance.ts'
-import { untilWarning } from '../support/registry-conformance.ts'
+import { untilAlert } from '../support/registry-conformance.ts'
 
 /** A running store, seen through its own client. All names are below `/services/web`. */
 interface Store {
@@ -125,7 +125,7 @@ describe.each(STORES)('$registry', ({ registry, start, fields }) => {
     expect(await store.value(idOf(tier, 2))).toMatchObject({ ...fields(tier.ip(2)), port: 3000 })
 
     await store.server.kill()
-    await untilWarning(stopped, /cannot keep web up to date in .* refuses the connection/)
+    await untilAlert(stopped, /cannot keep web up to date in .* refuses the connection/)
     await store.server.startEmpty()
     await untilNames(store, idOf(tier, 2), idOf(tier, 3))
 

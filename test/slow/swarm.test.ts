@@ -12,7 +12,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { type RegistryRig, registryConformance, untilWarning } from '../support/registry-conformance.ts'
+import { type RegistryRig, registryConformance, untilAlert } from '../support/registry-conformance.ts'
 
 /** On an overlay network, a task gets its SIGTERM 2 s later. */
 const AS_DOCUMENTED = ['--publish=mode=host,target=3000', `--network=${OVERLAY}`]
@@ -46,7 +46,7 @@ test('rolling updates in both orders lose no request', async () => {
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   const status = await balancer.status()
   expect(status.balancer?.haproxy.reloads).toBe(0)
-  expect(sentencesIn(status).filter(warning => warning.includes('Swarm'))).toEqual([])
+  expect(sentencesIn(status).filter(alert => alert.includes('Swarm'))).toEqual([])
 })
 
 test('a rise and fall of traffic raises and lowers the replicas, and no request is lost', async () => {
@@ -73,7 +73,7 @@ test('a rise and fall of traffic raises and lowers the replicas, and no request 
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
 
   await swarm.docker('service rm web')
-  await untilWarning(balancer, /Swarm does not know the service web/)
+  await untilAlert(balancer, /Swarm does not know the service web/)
   expect(await readyIn(balancer)).toEqual([])
 })
 
@@ -84,7 +84,7 @@ test('labels on a service are named, and its host name reaches no other site', a
   await swarm.createService('kiosk', '--replicas=0', '--label=muster.host=kiosk.test')
   const docker = { socket: swarm.engines.socketOf(MANAGER), discover: true }
   const balancer = tier.balancer({}, { docker, services: tier.services('lb', 1) })
-  await untilWarning(
+  await untilAlert(
     balancer,
     /kiosk on lb gets no requests for kiosk.test: the labels are on the service/,
   )
@@ -97,7 +97,7 @@ test('labels on a service are named, and its host name reaches no other site', a
   await swarm.docker('service rm kiosk')
   await eventually(
     async () => sentencesIn(await balancer.status()),
-    warnings => !warnings.some(warning => warning.includes('kiosk')),
+    alerts => !alerts.some(alert => alert.includes('kiosk')),
   )
 })
 

@@ -87,16 +87,16 @@ export function registryConformance(
 
     await rig.kill()
     const silent = /pool web cannot use .* The last good list stays in force, with 2 servers/
-    await untilWarning(balancer, silent)
+    await untilAlert(balancer, silent)
     await tier.signal('lb', 'KILL')
     await balancer.process.exited
     balancer = tier.startAgain('lb', 1)
-    await untilWarning(balancer, silent)
+    await untilAlert(balancer, silent)
     await untilInTraffic(3, 4)
 
     await rig.startEmpty()
     // An orchestrator without its data does not know the service. That is an error, and no empty list.
-    await untilWarning(
+    await untilAlert(
       balancer,
       /keeps 2 former servers|(404|not know|no leader|not a swarm).* with 2 servers/,
     )
@@ -127,9 +127,9 @@ export async function untilServing(balancer: TierAgent, addresses: readonly stri
   )
 }
 
-export async function untilWarning(balancer: TierAgent, wanted: RegExp): Promise<void> {
+export async function untilAlert(balancer: TierAgent, wanted: RegExp): Promise<void> {
   await eventually(
     async () => sentencesIn(await balancer.status()),
-    warnings => warnings.some(warning => wanted.test(warning)),
+    alerts => alerts.some(alert => wanted.test(alert)),
   )
 }

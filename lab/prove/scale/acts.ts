@@ -4,7 +4,7 @@ import type { Machine } from '../../harness/machine-tier.ts'
 import { WORKERS } from '../../harness/scale-app-terms.ts'
 import type { ScaleTier } from '../../harness/scale-tier.ts'
 import type { Load } from '../../load/index.ts'
-import type { ScaleOptions, Trouble } from '../options.ts'
+import type { ScaleOptions, Disruption } from '../options.ts'
 import { inTrafficOn, queuedOn } from './census.ts'
 
 /** A tier under load, and what the acts have done to it. */
@@ -42,8 +42,8 @@ const SURGE_MS = 5000
 const SURGE_WORK_MS_MAX = 200
 const HOSTS_STAY = { isPlanned: true, leaves: 'serving', isInterrupted: false } as const
 
-/** Each trouble is a fault or a piece of maintenance, and then the host's return if it was away. */
-const TROUBLE_ACTS = {
+/** Each disruption is a fault or a piece of maintenance, and then the host's return if it was away. */
+const DISRUPTION_ACTS = {
   'power-cut': host => [powerCut(host), boot(host)],
   freeze: host => [freeze(host), comeback(host, 'thaws', ({ tier }) => tier.thaw(host))],
   split: host => [
@@ -55,14 +55,14 @@ const TROUBLE_ACTS = {
   hang: host => [hang(host)],
   overload: () => [overload()],
   agent: balancer => [killAgent(balancer)],
-} satisfies Record<Trouble, (host: Machine) => Act[]>
+} satisfies Record<Disruption, (host: Machine) => Act[]>
 
-/** Each host is drained, and each balancer loses its agent. The other troubles go to the hosts in turn. */
-export function actsOf(troubles: readonly Trouble[], { hosts, balancers }: ScaleTier): Act[] {
-  return troubles.flatMap((trouble, index) => {
-    if (trouble === 'agent') return balancers.flatMap(TROUBLE_ACTS.agent)
-    const targets = trouble === 'drain' ? hosts : [hosts[index % hosts.length] as Machine]
-    return targets.flatMap(TROUBLE_ACTS[trouble])
+/** Each host is drained, and each balancer loses its agent. The other disruptions go to the hosts in turn. */
+export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }: ScaleTier): Act[] {
+  return disruptions.flatMap((disruption, index) => {
+    if (disruption === 'agent') return balancers.flatMap(DISRUPTION_ACTS.agent)
+    const targets = disruption === 'drain' ? hosts : [hosts[index % hosts.length] as Machine]
+    return targets.flatMap(DISRUPTION_ACTS[disruption])
   })
 }
 

@@ -79,7 +79,7 @@ async function untilStarted(
 /** Ends after an act that has not ended well, because the next one would prove nothing. */
 async function performAll(stage: Stage, signal: AbortSignal): Promise<ActWatched[]> {
   const { tier, load, options } = stage
-  const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.troubles, tier)
+  const acts = options.isQuick ? quickActsOf(tier.hosts) : actsOf(options.disruptions, tier)
   const states = new Map<Machine, Act['leaves']>()
   const results: ActWatched[] = []
   for (const [index, act] of acts.entries()) {

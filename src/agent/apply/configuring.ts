@@ -365,8 +365,8 @@ export class Configuring {
       return report
     } catch (failure) {
       const refusal = messageWithoutExcerpts(failure)
-      if (!(failure instanceof RefusedError) && needsWarning(failure, actor))
-        this.#lastProblem = { code: warningCodeOf(failure), message: refusal }
+      if (!(failure instanceof RefusedError) && needsAlert(failure, actor))
+        this.#lastProblem = { code: alertCodeOf(failure), message: refusal }
       eventLog.append({ kind: 'command', actor, command, outcome: `refused: ${refusal}`, refusal })
       throw failure
     }
@@ -383,13 +383,13 @@ function problemOf(failure: unknown): BalancerProblem {
 }
 
 /** True if the files have an error, or if no operator has seen the failure. */
-function needsWarning(failure: unknown, actor: string): boolean {
+function needsAlert(failure: unknown, actor: string): boolean {
   if (actor === 'SIGHUP' || actor === 'watch') return true
   return !hasCode(failure, 'BALANCER_RUNTIME_SOCKET') && !hasCode(failure, 'BALANCER_PLAN_STALE')
 }
 
 /** Failures without an alert of their own are shown as an invalid configuration. */
-function warningCodeOf(failure: unknown): BalancerProblem['code'] {
+function alertCodeOf(failure: unknown): BalancerProblem['code'] {
   const { code } = problemOf(failure)
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
 }

@@ -59,7 +59,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly metrics: Metrics
 }
 
-const WARNINGS_MAX = 20
+const ALERTS_MAX = 20
 
 /** Connects this node's balancer with its providers, its label routes and the operators' drains. */
 export class Balancing implements BalancerForDrains {
@@ -109,7 +109,7 @@ export class Balancing implements BalancerForDrains {
   /** Says what is wrong with providers, with label routes, and with the servers of a user's template. */
   alerts(): RaisedAlert[] {
     const all = [...this.#deps.providers.alerts(), ...this.#routes.alerts(), ...this.#downInTemplate()]
-    return all.slice(0, WARNINGS_MAX)
+    return all.slice(0, ALERTS_MAX)
   }
 
   /** No member reports the servers that only a user's template lists. */

@@ -83,7 +83,7 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
   }
 }
 
-/** @throws RefusedError if this balancer cannot hand over its addresses without harm */
+/** @throws RefusedError if this balancer cannot hand over its addresses safely */
 function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
   const refusal = addresses && findMoveRefusal(addresses, node)
   const reason = moveRefusalText(refusal, yes)

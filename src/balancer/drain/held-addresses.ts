@@ -28,7 +28,7 @@ export function addressUseOf(
   }
 }
 
-/** Finds the worst reason why this balancer cannot hand over its addresses without harm. */
+/** Finds the worst reason why this balancer cannot hand over its addresses safely. */
 export function findMoveRefusal(addresses: AddressesForDrains, node: string): MoveRefusal | undefined {
   const refusals = addresses
     .status()

@@ -328,7 +328,7 @@ function addressUseIn(answers: Answers, server: string): AddressUse | undefined 
   return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
 }
 
-/** @throws RefusedError if the server is a balancer that cannot hand over its addresses without harm */
+/** @throws RefusedError if the server is a balancer that cannot hand over its addresses safely */
 function refuseIfAddressesStay(server: string, answers: Answers, yes: boolean | undefined): void {
   const own = answers.get(server)
   // The fields of a refusal only go into a sentence, which takes any value.

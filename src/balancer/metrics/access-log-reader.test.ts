@@ -6,7 +6,7 @@ import { AccessLogReader } from './access-log-reader.ts'
 const LINE_BYTES = 128
 
 /** Reads one second with 10,000 requests. Each fourth has the status 502. */
-function readSecond(hasTrouble: boolean) {
+function readSecond(hasFailures: boolean) {
   let end = 0
   let [readLines, parsedLines] = [0, 0]
   const readLogs = ({ after }: LogQuery): LogPage => {
@@ -21,7 +21,7 @@ function readSecond(hasTrouble: boolean) {
   const readAccessLine = () => ({ atMs: parsedLines++ }) as AccessRecord
   const reader = new AccessLogReader({ readLogs }, { writesAccessLog: () => true, readAccessLine })
   end = 10_000 * LINE_BYTES
-  const { all, errors } = reader.read(hasTrouble) ?? {}
+  const { all, errors } = reader.read(hasFailures) ?? {}
   const [requests, failed] = [all, errors].map(sample =>
     Math.round((sample?.requests.length ?? 0) * (sample?.weight ?? 0)),
   )

@@ -48,12 +48,12 @@ export class AccessLogReader {
 
   /**
    * Returns the requests since the last call. Call it each second.
-   * @param hasTrouble HAProxy's counters show failures or early ends. Otherwise only the newest lines are read
+   * @param hasFailures HAProxy's counters show failures or early ends. Otherwise only the newest lines are read
    * @returns undefined if HAProxy writes no access log that Muster can read
    */
-  read(hasTrouble: boolean): LoggedRequests | undefined {
+  read(hasFailures: boolean): LoggedRequests | undefined {
     if (!this.#balancer.writesAccessLog()) return undefined
-    this.#samplesLeft = hasTrouble ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
+    this.#samplesLeft = hasFailures ? LATE_SAMPLES + 1 : Math.max(0, this.#samplesLeft - 1)
     const needsAll = this.#samplesLeft > 0
     const { lines, weight } = this.#readLines(needsAll)
     // No counter shows a failed call. So the first one that is seen makes the next samples read all lines.

@@ -47,7 +47,7 @@ const GRACE_PERIOD_MS = 60_000
 export const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
 const HANDOVER_MS = 5_000
-/** Nomad and DNS list a server before it listens. For this long, that is no trouble. */
+/** Nomad and DNS list a server before it listens. For this long, that is no fault. */
 const START_MS = 30_000
 const DRAIN_POLL_MS = 100
 const UNLISTED_POLL_MS = 250

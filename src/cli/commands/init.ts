@@ -17,7 +17,7 @@ import { READY_OPTIONS } from '../init/sentences.ts'
 import { waitForActive, waitForStart } from '../init/start.ts'
 import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
-import { scaleTextWithWarnings } from '../output/scale-text.ts'
+import { scaleTextWithAlerts } from '../output/scale-text.ts'
 import {
   formatOf,
   interruptSignal,
@@ -204,7 +204,7 @@ async function reportReplicas(): Promise<boolean> {
   if (end !== 'done' && hasReplica && !signal.aborted && !(await waitAndReport({}, ['web'])))
     return false
   const now = (await apiRequest(socket, 'GET /v1/scale', { service: 'web' })).scale[0]
-  if (now !== undefined) printMessage(scaleTextWithWarnings(now))
+  if (now !== undefined) printMessage(scaleTextWithAlerts(now))
   if (end === 'done' || hasReplica) return true
   process.exitCode = EXIT.failed
   return false

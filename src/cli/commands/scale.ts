@@ -6,7 +6,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
-import { scaleTextWithWarnings } from '../output/scale-text.ts'
+import { scaleTextWithAlerts } from '../output/scale-text.ts'
 import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 
@@ -72,7 +72,7 @@ async function show(options: ScaleOptions, service: string | undefined): Promise
   const list = await apiRequest(socketOf(options), 'GET /v1/scale', { service })
   if (formatOf(options) === 'json') return printJson(list)
   if (list.scale.length === 0) return printMessage('no service or pool in the ring has `scale`')
-  print(list.scale.map(scaleTextWithWarnings).join('\n\n'))
+  print(list.scale.map(scaleTextWithAlerts).join('\n\n'))
 }
 
 async function change(
@@ -93,7 +93,7 @@ async function change(
     : apiRequest(socket, 'POST /v1/scale', { ...request, number, force }))
   const { end, state } = await waitForNumber(socket, goal, options.wait ? waitMs : 0, interruptSignal())
   if (formatOf(options) === 'json') printJson({ scale: state === undefined ? [] : [state] })
-  else if (state !== undefined) print(scaleTextWithWarnings(state))
+  else if (state !== undefined) print(scaleTextWithAlerts(state))
   if (!options.wait || end === 'done') return
   printMessage(endText(end, printable(goal.name)))
   process.exitCode = EXIT_CODES[end]

@@ -10,7 +10,7 @@ import type { InitOptions } from './options.ts'
 import { type InitPlan, planInit } from './plan.ts'
 import { type InitProblem, sentenceFor } from './sentences.ts'
 
-/** This host cannot be set up as wished. Nothing was written. */
+/** This host cannot be set up as asked. Nothing was written. */
 export class InitRefusedError extends MusterError {
   readonly code = 'INIT_REFUSED'
   readonly problems: readonly InitProblem[]

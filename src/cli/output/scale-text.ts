@@ -6,8 +6,8 @@ export function scaleText({ sentence, hosts }: ScaleReport): string {
   return hosts.length === 0 ? sentence : `${sentence}\n  ${placesOf(hosts)}`
 }
 
-export function scaleTextWithWarnings(state: ScaleList['scale'][number]): string {
+export function scaleTextWithAlerts(state: ScaleList['scale'][number]): string {
   return printableLines(
-    [scaleText(state), ...state.warnings.map(warning => `warning: ${warning}`)].join('\n'),
+    [scaleText(state), ...state.alerts.map(alert => `warning: ${alert}`)].join('\n'),
   )
 }

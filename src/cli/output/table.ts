@@ -20,7 +20,7 @@ export function formatTable(
 
 /**
  * Leaves out repeated sentences, and those that another one quotes. For example, the sentence of
- * an empty pool quotes the finding about its server.
+ * an empty pool quotes the alert about its server.
  */
 export function withoutQuoted(sentences: readonly string[]): string[] {
   const unique = [...new Set(sentences)]

@@ -41,7 +41,7 @@ function screenOf(note: string, size: Size): string[] {
           what: 'web-2 crashed',
           why: note,
           who: '',
-          isTrouble: true,
+          isFault: true,
         },
       ],
     },

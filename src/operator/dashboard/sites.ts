@@ -61,12 +61,12 @@ export const mayMute = computed(
     newSamples.value.every(({ total }) => !isBad(total)),
 )
 
-/** A mute is for the words of a trouble. So it ends when one more server gets that trouble. */
+/** A mute is for the words of a fault. So it ends when one more server gets that fault. */
 export function isMuted(title: string): boolean {
   return mayMute.value && (mutes.value[title] ?? 0) > shownMinuteMs.value
 }
 
-/** A trouble names only the first of its servers. The others have the same note. */
+/** A fault names only the first of its servers. The others have the same note. */
 const mutedNotes = computed(() => {
   if (report.value === undefined) return []
   const { summary, alerts, pools } = report.value

@@ -44,7 +44,7 @@ export const place = signal<Place>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
 export const charts = signal<{ readonly answer?: MetricHistory; readonly error?: string }>({})
-/** The troubles that somebody has muted in this browser, each with the end of that. */
+/** The faults that somebody has muted in this browser, each with the end of that. */
 export const mutes = signal<Readonly<Record<string, number>>>({})
 export const search = signal('')
 /** The `id` of the server whose card is open. */
@@ -70,8 +70,8 @@ export const traffic = computed((): TrafficSample | undefined => {
     servers: servers && Object.fromEntries(ready),
   }
 })
-/** True in the first second of a trouble. The sample can lack a crashed server then, so the rates do not add up. */
-export const isTroubleNew = computed(() => {
+/** True in the first second of a fault. The sample can lack a crashed server then, so the rates do not add up. */
+export const isFaultNew = computed(() => {
   const { status, sinceMs = 0 } = report.value?.summary ?? {}
   return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })

@@ -75,7 +75,7 @@ function scaled(
 }
 
 function change(agoS: number, what: string, why: string, who = '') {
-  return { atMs: NOW_MS - agoS * 1000, what, why, who, isTrouble: what.includes('crashed') }
+  return { atMs: NOW_MS - agoS * 1000, what, why, who, isFault: what.includes('crashed') }
 }
 
 const well: HealthReport = {
@@ -194,7 +194,7 @@ export const REPORTS = {
     },
     pools: [pool('web', 3, { 1: crashed, 2: crashed, 3: crashed }), pool('api', 1)],
   },
-  troubles: {
+  faults: {
     ...crashing,
     alerts: [
       {

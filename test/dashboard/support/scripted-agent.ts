@@ -223,7 +223,7 @@ function isErring({ note }: ReportServer): boolean {
   return note === erring.note
 }
 
-/** Each server that is ready gets a share. Requests wait if users are harmed, and none fails. */
+/** Each server that is ready gets a share. Requests wait if users are affected, and none fails. */
 function sampleOf({ pools, summary }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
   const metrics = (servers: readonly ReportServer[]): TrafficMetrics => {

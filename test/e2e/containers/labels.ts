@@ -38,10 +38,10 @@ const untilPage = (tier: Pick<Tier, 'site'>, host: string, page: string) =>
     found => found === page,
   )
 
-const untilWarnings = (agent: TierAgent, ...wanted: RegExp[]) =>
+const untilAlerts = (agent: TierAgent, ...wanted: RegExp[]) =>
   eventually(
     async () => sentencesIn(await agent.status()),
-    warnings => wanted.every(pattern => warnings.some(warning => pattern.test(warning))),
+    alerts => wanted.every(pattern => alerts.some(alert => pattern.test(alert))),
   )
 
 async function poolNames(balancer: TierAgent): Promise<string[]> {
@@ -57,8 +57,7 @@ test('a container gets requests as its labels say, until it stops', async () => 
   await untilReady(balancer, ['inside', 'lb'])
   await eventually(
     async () => sentencesIn(await balancer.status()).join(),
-    warnings =>
-      warnings === 'container published: muster.prot: is not known; did you mean "muster.port"?',
+    alerts => alerts === 'container published: muster.prot: is not known; did you mean "muster.port"?',
   )
   expect((await apiRequest(balancer.socket, 'GET /v1/host')).services).toContainEqual(
     expect.objectContaining({
@@ -70,7 +69,7 @@ test('a container gets requests as its labels say, until it stops', async () => 
   )
   docker.docker('pause inside')
   docker.docker('rename inside renamed')
-  await untilWarnings(balancer, /^container renamed on lb gets no requests for pool web: it is paused/)
+  await untilAlerts(balancer, /^container renamed on lb gets no requests for pool web: it is paused/)
   await untilReady(balancer, ['lb'])
   docker.docker('unpause renamed')
   await untilReady(balancer, ['lb', 'renamed'])
@@ -123,13 +122,13 @@ test('the balancer of another host learns the host names of containers, and forg
   await untilPage(tier, 'shop.test', 'shop')
   expect(await poolNames(balancer)).toEqual(['site_shop_test', 'web'])
   for (const agent of [host, balancer])
-    await untilWarnings(
+    await untilAlerts(
       agent,
       /^container inside on web-2 gets no requests for inside.test: port 80 is not published/,
     )
-  await untilWarnings(balancer, /^container inside .* Also add "inside.test" to balancer.labels.hosts/)
+  await untilAlerts(balancer, /^container inside .* Also add "inside.test" to balancer.labels.hosts/)
   run('thief', `-l muster.host=bank.test -p ${tier.ip(2)}:3457:80`)
-  await untilWarnings(balancer, /container thief on web-2 .* add "bank.test" to balancer.labels.hosts/)
+  await untilAlerts(balancer, /container thief on web-2 .* add "bank.test" to balancer.labels.hosts/)
   await eventually(
     () => apiRequest(host.socket, 'GET /v1/why'),
     report => JSON.stringify(report).includes('lb has not taken its labels'),
@@ -158,7 +157,7 @@ test("no container gets another site's requests, or holds up the balancer's othe
   run('private', app('private').replace('-l traefik.enable=true', ''))
   const loop = `-e VIRTUAL_HOST=loop.test -e VIRTUAL_PORT=${tier.ports.site}`
   docker.docker(`run -d --init --network host ${loop} ${IMAGE} sleep 600`)
-  await untilWarnings(
+  await untilAlerts(
     balancer,
     /^container inherits on lb gets no requests: muster.host: has no effect, because the image has it/,
     /add "web" to balancer.labels.pools/,
@@ -246,8 +245,8 @@ test('each balancer says why a container gets no requests, and gives its name to
     /^container poll on lb .* health check cannot run: .*pg_isready: not found/,
     /^container vault on lb gets no requests for vault.test: .*sso@file is not supported/,
   ]
-  await untilWarnings(lb, ...everywhere)
-  await untilWarnings(
+  await untilAlerts(lb, ...everywhere)
+  await untilAlerts(
     far,
     ...everywhere,
     /notes .* port 80 is not published/,
@@ -270,9 +269,7 @@ test('each balancer says why a container gets no requests, and gives its name to
     expect(await whyOf(agent, 'https://Vault.test/login')).toMatch(/^container vault on lb/)
     expect(await whyOf(agent, 'wait')).toMatch(/^slow /)
     const status = await agent.status()
-    expect(
-      sentencesIn(status).filter(warning => /vault|unknown pool|site_/.test(warning)),
-    ).toHaveLength(1)
+    expect(sentencesIn(status).filter(alert => /vault|unknown pool|site_/.test(alert))).toHaveLength(1)
   }
   const { pools, refusals = [] } = (await apiRequest(far.socket, 'GET /v1/report', {})).report
   const serversOf = (title: string) => pools.find(pool => pool.title === title)?.servers
@@ -345,13 +342,13 @@ test('a balancer says when weights cannot count, and when it cannot ask a host f
   run('heavy', '-p 80 -l muster.pool=web -l muster.weight=19')
   run('light', '-p 80 -l muster.pool=web')
   run('old', '-l muster.host=old.test')
-  await untilWarnings(far, /^containers in pool web have different weights/, /^container old on lb/)
+  await untilAlerts(far, /^containers in pool web have different weights/, /^container old on lb/)
 
   const rule = `INPUT -d ${tier.ip(1)} -p tcp --dport 7947 -j REJECT --reject-with tcp-reset`.split(' ')
   execFileSync('iptables', ['-I', ...rule])
   try {
     run('late', '-p 80 -l muster.host=late.test')
-    await untilWarnings(far, /^this balancer cannot ask lb for its containers/)
+    await untilAlerts(far, /^this balancer cannot ask lb for its containers/)
     await expect(whyOf(far, 'late.test')).rejects.toThrow(/could be a new container: .* cannot ask lb/)
   } finally {
     execFileSync('iptables', ['-D', ...rule])

@@ -166,7 +166,7 @@ export const BalancerView = z
       'For example `web-2 crashed`. Empty if there was no error in the last ten minutes.',
     ),
     detail: text,
-    sinceAgoMs: amount.optional().describe('The start of the trouble.'),
+    sinceAgoMs: amount.optional().describe('The start of the fault.'),
     untilAgoMs: amount.optional().describe('Its last sign.'),
     gap: z
       .object({ sinceAgoMs: amount, untilAgoMs: amount })

@@ -26,8 +26,8 @@ export const Summary = z
     detail: text.describe('The cause as a quote, and what still works.'),
     sinceMs: number
       .optional()
-      .describe('The start of the trouble. It stays for ten minutes after the trouble is over.'),
-    server: text.optional().describe('The `id` of the server that the trouble is about.'),
+      .describe('The start of the fault. It stays for ten minutes after its end.'),
+    server: text.optional().describe('The `id` of the server that the fault is about.'),
   })
   .describe('The summary of the report.')
 export type Summary = Infer<typeof Summary>
@@ -40,7 +40,7 @@ export type ReportStep = Infer<typeof ReportStep>
 
 export const ReportBalancer = z.object({
   name: text,
-  problem: text.optional().describe('A trouble of the balancer itself, in a few words.'),
+  problem: text.optional().describe('A fault of the balancer itself, in a few words.'),
   isDown: boolean.optional().describe('True while its HAProxy is down. Nothing is measured then.'),
 })
 export type ReportBalancer = Infer<typeof ReportBalancer>
@@ -135,7 +135,7 @@ export const ReportPool = z.object({
   title: text.describe(
     'The name for people: `shop.example.org` or `example.org/api` for a pool of labels, otherwise `name`. `muster why` takes it.',
   ),
-  needsServer: boolean.optional().describe('True if no server is in traffic, and that is a trouble.'),
+  needsServer: boolean.optional().describe('True if no server is in traffic, and that is a fault.'),
   servers: z
     .array(ReportServer)
     .describe('Sorted by name. A server that has crashed stays in the list.'),
@@ -177,7 +177,7 @@ export const ReportChange = z.object({
   what: text.describe('Repeats are folded, such as `web-2 crashed, 4 times`.'),
   why: text,
   who: text.describe('Empty if no person did it.'),
-  isTrouble: boolean,
+  isFault: boolean,
 })
 export type ReportChange = Infer<typeof ReportChange>
 

@@ -32,7 +32,7 @@ export const ScaleList = z.object({
     ScaleReport.extend({
       why: Why.describe('The reason for `number`, as a code.'),
       isBlocked: boolean.describe('True if replicas are missing, and no host can start one.'),
-      warnings: z.array(text),
+      alerts: z.array(text),
     }),
   ),
 })

@@ -1,4 +1,4 @@
-/** Muted troubles stay in this browser. The agent does not know of them, so `notify` and other people miss nothing. */
+/** Muted faults stay in this browser. The agent does not know of them, so `notify` and other people miss nothing. */
 import { mutes, nowMs } from '../state.ts'
 import { DAY_MS } from '../words.ts'
 
@@ -13,7 +13,7 @@ export function followMutes(): void {
   read()
 }
 
-/** Mutes a trouble for a day, or ends that. */
+/** Mutes a fault for a day, or ends that. */
 export function setMute(title: string, isOn: boolean): void {
   const others = Object.entries(mutes.value).filter(([other]) => other !== title)
   const all = isOn ? [...others, [title, nowMs.value + DAY_MS] as const] : others

@@ -42,7 +42,7 @@ export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
   const summary = liveReport.value?.summary
-  // The list of many sites has the trouble at its top, and needs the room.
+  // The list of many sites has the fault at its top, and needs the room.
   if (summary === undefined || hasManySites.value || place.value.site || place.value.view)
     return undefined
   return summary.status === 'ok' || isMuted(summary.title) ? undefined : summary.server
@@ -176,7 +176,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
     )
-  if (isCutOff) return null // the trouble is here, and a drain would not reach the other hosts
+  if (isCutOff) return null // the fault is here, and a drain would not reach the other hosts
   const pools =
     report.value?.pools.filter(({ servers }) => servers.some(server => server.name === name)) ?? []
   return (

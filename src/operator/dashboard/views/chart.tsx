@@ -11,7 +11,7 @@ interface Props {
   /** The first line is the main one. */
   readonly lines: readonly Line[]
   readonly format: (value: number) => string
-  /** The class for values that are a trouble. They are drawn as bars. Empty for other values. */
+  /** The class for values that are a fault. They are drawn as bars. Empty for other values. */
   readonly tone: string
 }
 
@@ -37,7 +37,7 @@ export const pointed = computed(() => {
   return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
 })
 
-/** The scale begins at 0, so that noise looks small. The dotted mark is the start of the trouble. */
+/** The scale begins at 0, so that noise looks small. The dotted mark is the start of the fault. */
 export function Chart({ title, lines, format, tone }: Props) {
   const { points = [], stepMs = 1 } = charts.value.answer?.series ?? {}
   const { fromMs, untilMs } = span.value

@@ -43,7 +43,7 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
       <h2>Last changes</h2>
       {found.length === 0 && <small>None</small>}
       <ol>
-        {shown.map(({ atMs, what, why, who, isTrouble }, index) => (
+        {shown.map(({ atMs, what, why, who, isFault }, index) => (
           <li key={index}>
             <button
               type="button"
@@ -53,7 +53,7 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
               {clock(atMs, shownMinuteMs.value)}
             </button>
             <div title={`${what} ${why}`}>
-              <span class={isTrouble ? 'look' : ''}>
+              <span class={isFault ? 'look' : ''}>
                 <Text text={what} />
               </span>{' '}
               <small>{why}</small>

@@ -34,7 +34,7 @@ export function Metrics() {
         <Metric title="Requests" lines={['requests']} value={shown?.requests} parts={rate}>
           {usualText()}
         </Metric>
-        <Metric title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isTrouble>
+        <Metric title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isBad>
           {failedText()}
         </Metric>
         <Metric
@@ -52,7 +52,7 @@ export function Metrics() {
           lines={['waiting']}
           value={shown?.waiting}
           parts={count}
-          isTrouble
+          isBad
         >
           {waitingText()}
         </Metric>
@@ -120,21 +120,21 @@ interface MetricProps {
   readonly lines: readonly Line[]
   readonly value: number | undefined
   readonly parts: (value: number) => [number: string, unit: string]
-  /** True if each value above 0 is a trouble. */
-  readonly isTrouble?: boolean
+  /** True if each value above 0 is a fault. */
+  readonly isBad?: boolean
   /** Stands beside the time that somebody points at. */
   readonly more?: string | undefined
   readonly children: ComponentChildren
 }
 
-function Metric({ title, lines, value, parts, isTrouble, more, children }: MetricProps) {
+function Metric({ title, lines, value, parts, isBad, more, children }: MetricProps) {
   const [number, unit] = value === undefined ? ['–', ''] : parts(value)
   const { time, point } = pointed.value ?? {}
   const then = [time, point ? point.isPartial && 'partly known' : 'not known', more]
   return (
     <div>
       <h2>{title}</h2>
-      <b class={isTrouble && value ? badClass.value : ''}>
+      <b class={isBad && value ? badClass.value : ''}>
         {number}
         <small>{unit}</small>
       </b>
@@ -142,7 +142,7 @@ function Metric({ title, lines, value, parts, isTrouble, more, children }: Metri
         title={title}
         lines={lines}
         format={value => parts(value).join('')}
-        tone={isTrouble ? badClass.value : ''}
+        tone={isBad ? badClass.value : ''}
       />
       <small class={time ? 'pointed' : ''}>{time ? then.filter(Boolean).join(' · ') : children}</small>
     </div>
@@ -152,7 +152,7 @@ function Metric({ title, lines, value, parts, isTrouble, more, children }: Metri
 function usualText(): string {
   const { points = [], stepMs = 0 } = charts.value.answer?.series ?? {}
   const before = rateBefore({ points, stepMs }, report.value?.summary.sinceMs ?? 0)
-  if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the trouble`
+  if (before !== undefined && range.value === '10m') return `${amount(before)}/s before the fault`
   return inRange(
     `mean ${amount(points.reduce((sum, { requests }) => sum + requests, 0) / points.length)}/s`,
   )

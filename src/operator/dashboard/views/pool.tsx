@@ -2,7 +2,7 @@ import type { TrafficMetrics, ReportServer, ScaleReport } from '../../../cluster
 import { placesOf } from '../../../cluster/api/scale-text.ts'
 import { linkTo } from '../drivers/address.ts'
 import { foundIn, hasManySites, nameOf, openSite, type Site } from '../sites.ts'
-import { badClass, isTroubleNew, report, traffic } from '../state.ts'
+import { badClass, isFaultNew, report, traffic } from '../state.ts'
 import { amount, timeParts } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -141,7 +141,7 @@ function Numbers({
   isSlow?: boolean | undefined
   isExpected?: boolean
 }) {
-  if (isTroubleNew.value) return null
+  if (isFaultNew.value) return null
   const metrics = metricsOf(ids)
   if (metrics === undefined)
     return isExpected ? (

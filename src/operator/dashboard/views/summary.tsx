@@ -59,7 +59,7 @@ export function Summary() {
   )
 }
 
-/** Takes the colour from a known trouble for a day. Its words stay on the page. */
+/** Takes the colour from a known fault for a day. Its words stay on the page. */
 function Mute({ title }: { title: string }) {
   if (!mayMute.value) return null
   const untilMs = isMuted(title) ? mutes.value[title] : undefined

@@ -84,7 +84,7 @@ function Picture() {
     .filter(atMs => Math.abs(shareOf(atMs) - 0.5) < 0.48)
   const changes = liveReport.value?.changes.filter(({ atMs }) => shareOf(atMs) > 0) ?? []
   const marks: typeof changes = []
-  for (const change of changes.toSorted((a, b) => Number(b.isTrouble) - Number(a.isTrouble)))
+  for (const change of changes.toSorted((a, b) => Number(b.isFault) - Number(a.isFault)))
     if (marks.every(({ atMs }) => Math.abs(atMs - change.atMs) >= MARK_SHARE * spanMs))
       marks.push(change)
   return (
@@ -99,9 +99,9 @@ function Picture() {
           {clock(atMs).slice(0, 5)}
         </text>
       ))}
-      {marks.map(({ atMs, isTrouble }) => (
-        <svg key={atMs} class={isTrouble ? 'event look' : 'event'} x={`${100 * shareOf(atMs)}%`}>
-          <path transform="translate(-6 -2) scale(.75)" d={SHAPES[isTrouble ? 'out' : 'change']} />
+      {marks.map(({ atMs, isFault }) => (
+        <svg key={atMs} class={isFault ? 'event look' : 'event'} x={`${100 * shareOf(atMs)}%`}>
+          <path transform="translate(-6 -2) scale(.75)" d={SHAPES[isFault ? 'out' : 'change']} />
         </svg>
       ))}
     </svg>

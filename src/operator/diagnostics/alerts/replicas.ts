@@ -25,7 +25,7 @@ export function hostsWith(
 }
 
 /** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
-export function hasTrouble({ replicas }: ReplicasCase, title: DemandAlert): boolean {
+export function hasDemandAlert({ replicas }: ReplicasCase, title: DemandAlert): boolean {
   const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
   return isUseful && replicas.demand?.alerts.includes(title) === true
 }

@@ -31,7 +31,7 @@ import {
 } from './cases.ts'
 import type { Facts, ServerFacts } from './facts.ts'
 import {
-  hasTrouble,
+  hasDemandAlert,
   hostsWith,
   isBlocked,
   isSetByHand,
@@ -430,10 +430,10 @@ export const REPLICA_RULES: readonly Rule<ReplicasCase>[] = [
   ruleFor('missed-deploy', c => c.replicas.hosts.some(({ isOutdated }) => isOutdated) && c),
   ruleFor('too-few-replicas', c => isBlocked(c.replicas) && c),
   ruleFor('no-other-place', c => stuckHosts(c.replicas).length > 0 && c),
-  ruleFor('at-max', c => hasTrouble(c, 'at-max') && c),
-  ruleFor('needs-concurrency', c => hasTrouble(c, 'needs-concurrency') && c),
-  ruleFor('replicas-no-help', c => hasTrouble(c, 'no-help') && c),
-  ruleFor('hosts-busy', c => hasTrouble(c, 'hosts-busy') && c),
+  ruleFor('at-max', c => hasDemandAlert(c, 'at-max') && c),
+  ruleFor('needs-concurrency', c => hasDemandAlert(c, 'needs-concurrency') && c),
+  ruleFor('replicas-no-help', c => hasDemandAlert(c, 'no-help') && c),
+  ruleFor('hosts-busy', c => hasDemandAlert(c, 'hosts-busy') && c),
   ruleFor(
     'number-stays',
     c => c.replicas.why.code === 'scale-unwatched' && c.facts.ring.balancers.length === 0 && c,

@@ -42,7 +42,7 @@ test('an apply names its settings, and applies without any are one row', () => {
   ])
 })
 
-test('a trouble whose words keep changing is one short row, and its end does not repeat it', () => {
+test('a fault whose words keep changing is one short row, and its end does not repeat it', () => {
   const long =
     'Pools feeds.test, maps.test and slow.test have no server, and host-a and 4 more have an unknown pool.'
   expect(

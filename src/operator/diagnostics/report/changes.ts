@@ -12,10 +12,10 @@ const HOUR_MS = 3_600_000
 /** Joins with at most this pause between them are one change. */
 const JOIN_PAUSE_MS = 60_000
 
-/** While a trouble spreads, its words change. Within this time, the new ones replace the old ones. */
+/** While a fault spreads, its words change. Within this time, the new ones replace the old ones. */
 const SPREAD_MS = 60_000
-const TROUBLE_LENGTH_MAX = 70
-const TROUBLES_MAX = 50
+const FAULT_LENGTH_MAX = 70
+const FAULTS_MAX = 50
 const NAMED_MAX = 4
 
 type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
@@ -26,7 +26,7 @@ export class Changes {
   /** The newest is first. */
   #list: (Change & { readonly times: number })[] = []
   /** The time without a quiet moment that goes on now, and the rows that it has had. */
-  #trouble: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
+  #fault: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
 
   add(record: EventLogRecord): void {
     const change = this.#changeOf(record)
@@ -49,7 +49,7 @@ export class Changes {
   addEndedTraffic({ atMs, rate, addresses }: EndedTraffic): void {
     const from = addresses === 0 ? '' : `, from ${addresses} address${addresses === 1 ? '' : 'es'}`
     const change = { what: 'The traffic has ended', why: `${rate} requests a second${from}`, who: '' }
-    this.#list = [{ ...change, isTrouble: false, atMs, times: 1 }, ...this.#list].slice(0, CHANGES_MAX)
+    this.#list = [{ ...change, isFault: false, atMs, times: 1 }, ...this.#list].slice(0, CHANGES_MAX)
   }
 
   list(nowMs: number): ReportChange[] {
@@ -67,57 +67,57 @@ export class Changes {
     if (record.kind === 'command' && record.actor === NOTIFY)
       return record.outcome === 'done'
         ? undefined
-        : { what: 'notify could not send its message', why: how, who: '', isTrouble: true }
+        : { what: 'notify could not send its message', why: how, who: '', isFault: true }
     if (record.kind === 'command' && record.settings !== undefined)
-      return { ...settingsText(record), who, isTrouble: false }
+      return { ...settingsText(record), who, isFault: false }
     if (record.kind === 'command') {
       const outcome = how === 'done' || how === '-' ? '' : how
       return {
         what,
         why: [why, outcome].filter(Boolean).join('; '),
         who,
-        isTrouble: false,
+        isFault: false,
         isBegun: record.outcome === 'begun',
       }
     }
     if (record.kind === 'scale' && record.after !== undefined)
-      return { what, why, who: '', isTrouble: false }
+      return { what, why, who: '', isFault: false }
     // Two active balancers, or none, also have a record of the status.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
-      return { what, why, who: '', isTrouble: false }
+      return { what, why, who: '', isFault: false }
     if (record.kind === 'agent' && record.event === 'started')
-      return { what: `The agent of ${record.node} started`, why, who: '', isTrouble: false }
+      return { what: `The agent of ${record.node} started`, why, who: '', isFault: false }
     if (record.kind === 'member' && (record.event === 'join' || record.event === 'leave')) {
       const words = `${record.member} ${record.event === 'join' ? 'joined' : 'left'}`
-      return { what: words, why, who: '', isTrouble: false, isJoin: record.event === 'join' }
+      return { what: words, why, who: '', isFault: false, isJoin: record.event === 'join' }
     }
     if (record.kind !== 'status') return undefined
     if (record.status === 'unknown')
-      return { what: record.title.replace(/\.$/, ''), why: '', who: '', isTrouble: false }
+      return { what: record.title.replace(/\.$/, ''), why: '', who: '', isFault: false }
     return this.#changeOfStatus(record)
   }
 
-  /** Each trouble is listed once until all is well, however often the summary returns to it. */
+  /** Each fault is listed once until all is well, however often the summary returns to it. */
   #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
-    const before = this.#trouble
+    const before = this.#fault
     if (status === 'ok') {
-      this.#trouble = undefined
+      this.#fault = undefined
       const why = `after ${formatAge(at - (before?.sinceMs ?? at))}`
-      return before && { what: 'The trouble is over', why, who: '', isTrouble: false }
+      return before && { what: 'The trouble is over', why, who: '', isFault: false }
     }
-    const trouble = (this.#trouble ??= { sinceMs: at, listed: new Set() })
-    const [what, why] = [shortTrouble(words), status === 'outage' ? 'users were affected' : '']
-    const isListed = trouble.listed.has(`${what} outage`) || trouble.listed.has(`${what} ${status}`)
+    const fault = (this.#fault ??= { sinceMs: at, listed: new Set() })
+    const [what, why] = [shortFault(words), status === 'outage' ? 'users were affected' : '']
+    const isListed = fault.listed.has(`${what} outage`) || fault.listed.has(`${what} ${status}`)
     if (isListed) return undefined
-    if (trouble.listed.size >= TROUBLES_MAX) trouble.listed.clear()
-    trouble.listed.add(`${what} ${status}`)
-    const { last } = trouble
+    if (fault.listed.size >= FAULTS_MAX) fault.listed.clear()
+    fault.listed.add(`${what} ${status}`)
+    const { last } = fault
     if (last !== undefined && at - last.atMs < SPREAD_MS && (last.why === '' || why !== ''))
       this.#list = this.#list.filter(
         row => row.atMs !== last.atMs || row.what !== last.what || row.times > 1,
       )
-    trouble.last = { what, why, who: '', isTrouble: true, atMs: at }
-    return trouble.last
+    fault.last = { what, why, who: '', isFault: true, atMs: at }
+    return fault.last
   }
 }
 
@@ -134,11 +134,11 @@ function namesText(names: readonly string[]): string {
 }
 
 /** Cuts a long summary after a part of the sentence, or else after a word. `muster history` has all of it. */
-function shortTrouble(trouble: string): string {
-  const words = trouble.replace(/\.$/, '')
-  if (words.length <= TROUBLE_LENGTH_MAX) return words
-  const ends = [', and ', ' '].map(mark => words.lastIndexOf(mark, TROUBLE_LENGTH_MAX))
-  return `${words.slice(0, ends.find(end => end > 0) ?? TROUBLE_LENGTH_MAX)}…`
+function shortFault(fault: string): string {
+  const words = fault.replace(/\.$/, '')
+  if (words.length <= FAULT_LENGTH_MAX) return words
+  const ends = [', and ', ' '].map(mark => words.lastIndexOf(mark, FAULT_LENGTH_MAX))
+  return `${words.slice(0, ends.find(end => end > 0) ?? FAULT_LENGTH_MAX)}…`
 }
 
 /** Makes `4 hosts joined` from a run of joins. @param changes the newest first */

@@ -46,5 +46,5 @@ export class ContainerChanges {
 function rowsOf(names: readonly string[], event: string, atMs: number): ReportChange[] {
   const whats =
     names.length > NAMED_MAX ? [`${names.length} containers`] : names.map(name => `Container ${name}`)
-  return whats.map(what => ({ atMs, what: `${what} ${event}`, why: '', who: '', isTrouble: false }))
+  return whats.map(what => ({ atMs, what: `${what} ${event}`, why: '', who: '', isFault: false }))
 }

@@ -182,7 +182,7 @@ test('users wait while a whole pool answers nothing, and Muster does not claim t
   expect(detail()).toMatch(/such as a database\.$/)
 })
 
-test('for ten minutes after a trouble, the summary says how long users have waited', () => {
+test('for ten minutes after a fault, the summary says how long users have waited', () => {
   const { after } = balancer()
   expect(after(4, { waiting: 9, servers: ALL_DOWN })).toBe(
     'outage: Users are waiting. Pool web has no server.',
@@ -216,7 +216,7 @@ test('a small site that fails is `outage`, also beside a large one that is well'
   const { after } = balancer()
   const second = { requests: 1_000, blog: { requests: 1, failed: 1 } }
   expect(after(3, second)).toBe('outage: 3 requests failed. Pool blog has errors.')
-  // The trouble of the other pool is not its cause.
+  // The fault of the other pool is not its cause.
   expect(after(30, { ...second, servers: { 'web-2': HANGS, 'blog-1': ERRS } })).toBe(
     'outage: 33 requests for blog failed. blog-1 answers with errors.',
   )
@@ -245,14 +245,14 @@ test('pools that recover one by one are all named afterwards, because the count 
   expect(detail()).toBe('Earlier, pools blog and web had no server.')
 })
 
-test('a trouble is not called over before a request is answered', () => {
+test('a fault is not called over before a request is answered', () => {
   const { after } = balancer()
   after(1, { requests: 4, failed: 4 })
   expect(after(30, { requests: 0 })).toBe('ok: 4 requests failed. None was answered since.')
   expect(after(1)).toBe('ok: 4 requests failed. It is over.')
 })
 
-test('the numbers and the cause in a summary belong to the same trouble', () => {
+test('the numbers and the cause in a summary belong to the same fault', () => {
   const { after, detail } = balancer()
   after(5, { waiting: 9, servers: ALL_DOWN })
   after(30)
@@ -263,10 +263,10 @@ test('the numbers and the cause in a summary belong to the same trouble', () => 
     'degraded: web-1 does not answer. Users are not affected.',
   )
   expect(after(1)).toBe('ok: 1 request failed. It is over.')
-  expect(detail()).toBe('Earlier, web-2 did not answer. Before that, 1 other trouble affected users.')
+  expect(detail()).toBe('Earlier, web-2 did not answer. Before that, 1 other fault affected users.')
 })
 
-test('failed requests are not forgotten during a long trouble', () => {
+test('failed requests are not forgotten during a long fault', () => {
   const { after } = balancer()
   const servers = { 'web-2': HANGS }
   after(1, { failed: 50, servers })
@@ -308,7 +308,7 @@ test('the end of a load test is no outage, and the silence of real visitors is `
   expect(visited.after(1)).toBe('ok: lb-1 got no requests. It is over.')
 })
 
-test('the summary names one trouble, and the others are listed beside it', () => {
+test('the summary names one fault, and the others are listed beside it', () => {
   const second = { servers: { 'web-1': HANGS, 'web-2': HANGS }, facts: { eventLogProblem: 'ENOSPC' } }
   const { after, tracker } = balancer()
   expect(after(1, second)).toBe(

@@ -19,7 +19,7 @@ import { explain, type Incident, Incidents, type Tally, tallyOf } from './incide
 /** The impact on the users of one balancer. The numbers belong to `title`. With the impact `none`, that is over. */
 export interface BalancerImpact extends Tally {
   readonly impact: Impact
-  /** For example `web-2 crashed`. Empty if there was no trouble in the last ten minutes. */
+  /** For example `web-2 crashed`. Empty if there was no fault in the last ten minutes. */
   readonly title: string
   readonly detail: string
   /** The pool whose requests are counted. Empty if `title` names it, or if there is no other. */
@@ -31,7 +31,7 @@ export interface BalancerImpact extends Tally {
   readonly evidence: Evidence
   /** True if no request has been answered since the last one that failed. */
   readonly hasFailedLast: boolean
-  /** Wall clock times: the start of the trouble, and its last sign. */
+  /** Wall clock times: the start of the fault, and its last sign. */
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
 }
@@ -79,7 +79,7 @@ const MISSED_SAMPLES_MAX = 3
 /** A balancer is only the backup of a shared address if it has got no request at another address for this long. */
 const OWN_REQUESTS_MS = 60_000
 
-/** Follows the troubles of one balancer from their start to ten minutes after their end. */
+/** Follows the faults of one balancer from their start to ten minutes after their end. */
 export class ImpactTracker {
   readonly traffic = new TrafficWatch()
   readonly firing = new Firing()
@@ -98,7 +98,7 @@ export class ImpactTracker {
   #excusedPools = new Set<string>()
   /** By pool: the seconds that requests have waited for its first replica. They count if its start then goes wrong. */
   readonly #excusedSeconds = new Map<string, number>()
-  /** The last trouble with a known cause that users have not noticed. */
+  /** The last fault with a known cause that users have not noticed. */
   #unnoticed: { readonly result: BalancerImpact; readonly untilMs: number } | undefined
   #named: AlertGroup | undefined
 
@@ -294,7 +294,7 @@ export class ImpactTracker {
 
   #during(candidate: Candidate, { atMs, newFailures, facts }: Observed, state: State): BalancerImpact {
     const { cause, incident, outcome } = candidate
-    const incidents = this.#incidents.ofTrouble(cause, incident)
+    const incidents = this.#incidents.ofFault(cause, incident)
     const counted = this.#counted(incidents, cause, state, facts)
     const isUnaffected = IMPACTS[candidate.impact].isUnnoticed === true
     const isUnsure = state.unseen !== '' && byImpact(candidate, { impact: 'unsure' }) > 0
@@ -336,11 +336,11 @@ export class ImpactTracker {
       const { title, sinceMs } = result
       return { ...NO_IMPACT, ...state, title, sinceMs, untilMs, unseen: state.unseen || result.unseen }
     }
-    const incidents = this.#incidents.ofTrouble(last.cause, last)
+    const incidents = this.#incidents.ofFault(last.cause, last)
     const earlier = all.filter(incident => !incidents.includes(incident))
     const times = new Set(earlier.map(({ cause }) => cause?.keys[0])).size
     const detail =
-      times === 0 ? '' : `Before that, ${formatCount(times, 'other trouble')} affected users.`
+      times === 0 ? '' : `Before that, ${formatCount(times, 'other fault')} affected users.`
     return { ...this.#counted(incidents, last.cause, state, facts), title: last.cause.past, detail }
   }
 

@@ -5,7 +5,7 @@ import { isBlinding } from '../alerts/inhibition.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 import { type AlertGroup, overlap } from './firing.ts'
 
-/** The impacts of one trouble on users, as numbers. */
+/** The impacts of one fault on users, as numbers. */
 export interface Tally {
   readonly failed: number
   /** The time from the first failed request to the last one. */
@@ -26,8 +26,8 @@ export interface Incident {
   /** Wall clock times of the first and the last sign. */
   readonly sinceMs: number
   lastMs: number
-  /** The last time at which its trouble went on. That can be long after `lastMs`. */
-  troubleMs: number
+  /** The last time at which its fault went on. That can be long after `lastMs`. */
+  faultMs: number
   failed: number
   failedMs?: { readonly first: number; readonly last: number }
   /** Maps a status to the number of failed requests with it. */
@@ -49,7 +49,7 @@ const LATE_MS = 3_000
 /** The log can lack some lines. */
 const STATUS_SHARE_MIN = 0.9
 
-/** Keeps each incident until ten minutes after the end of its trouble. */
+/** Keeps each incident until ten minutes after the end of its fault. */
 export class Incidents {
   /** The newest is last. */
   #list: Incident[] = []
@@ -63,7 +63,7 @@ export class Incidents {
     return this.#touch(this.latestOf(pool), pool, atMs)
   }
 
-  /** The same for a trouble that proves by itself that users are hurt. */
+  /** The same for a fault that proves by itself that users are hurt. */
   ofCause(cause: AlertGroup, atMs: number, sinceMs = atMs): Incident {
     const last = this.#list.findLast(
       incident => incident.pool === undefined && overlap(incident.cause, cause),
@@ -75,15 +75,15 @@ export class Incidents {
     return this.#list.findLast(incident => incident.pool === pool)
   }
 
-  /** Lists the incidents of one trouble: in all its pools, and each time that it has hurt users. */
-  ofTrouble(cause: AlertGroup | undefined, incident?: Incident): Incident[] {
+  /** Lists the incidents of one fault: in all its pools, and each time that it has hurt users. */
+  ofFault(cause: AlertGroup | undefined, incident?: Incident): Incident[] {
     return this.#list.filter(other => other === incident || overlap(other.cause, cause))
   }
 
-  /** @param holds tells whether a trouble goes on */
+  /** @param holds tells whether a fault goes on */
   expire(atMs: number, holds: (key: string) => boolean): void {
-    for (const incident of this.#list) if (incident.cause?.keys.some(holds)) incident.troubleMs = atMs
-    this.forget(({ troubleMs }) => Math.abs(atMs - troubleMs) >= RECENT_MS)
+    for (const incident of this.#list) if (incident.cause?.keys.some(holds)) incident.faultMs = atMs
+    this.forget(({ faultMs }) => Math.abs(atMs - faultMs) >= RECENT_MS)
   }
 
   forget(isUnwanted: (incident: Incident) => boolean): void {
@@ -91,7 +91,7 @@ export class Incidents {
   }
 
   #touch(last: Incident | undefined, pool: string | undefined, atMs: number, sinceMs = atMs): Incident {
-    const times = { lastMs: atMs, troubleMs: atMs }
+    const times = { lastMs: atMs, faultMs: atMs }
     if (last !== undefined && atMs - last.lastMs <= WINDOW_MS) return Object.assign(last, times)
     const counts = { failed: 0, waitedSeconds: 0, downSeconds: 0, backupCount: 0 }
     const incident = { pool, sinceMs, ...times, ...counts, statuses: new Map(), causeMs: atMs }

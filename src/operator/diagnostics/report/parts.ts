@@ -133,7 +133,7 @@ function idOf(pool: string, { name, server, service, member, labeled }: Case): s
 
 function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServer {
   const { name, server, member, labeled } = about
-  // HAProxy's trouble is shown at the balancer, not at each server.
+  // HAProxy's fault is shown at the balancer, not at each server.
   const alerts = caseAlerts(about).filter(({ code }) => code !== 'haproxy-down')
   const error = alerts.find(({ level }) => level === 'error')
   const notable = error ?? alerts.find(alert => isAtLeast('intended', alert))

@@ -17,7 +17,7 @@ const SUMMARIES_MAX = 7_200
 const ROWS_MAX = 40_000
 /** A record for each failed request would push all others out of the event log. */
 const RECORD_PAUSE_MS = 60_000
-/** After this time, even a trouble without a known cause goes into the event log. */
+/** After this time, even a fault without a known cause goes into the event log. */
 const NOTABLE_MS = 10_000
 
 interface Recorded {

@@ -81,7 +81,7 @@ const SERVERS_PER_SECOND = 40
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no error, no job and no change. */
 const QUIET_PASS_SECONDS = 10
-/** An agent with a trouble is asked again after this time. `watched`: a page is open. */
+/** An agent with an alert is asked again after this time. `watched`: a page is open. */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** `muster top` does not keep a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000

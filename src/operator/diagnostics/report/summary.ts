@@ -20,7 +20,7 @@ export type NamedImpact = BalancerImpact & {
 }
 
 export const ALL_IS_WELL = 'All is well.'
-/** The summary without a trouble, and without a request that proves more. */
+/** The summary without an alert, and without a request that proves more. */
 export const NO_TROUBLE = 'No trouble is known.'
 /** Two balancers count the same moment up to this much apart. */
 const APART_MS = 3_000
@@ -36,7 +36,7 @@ const UNAFFECTED: Readonly<Record<Evidence, string>> = {
 
 /**
  * The balancer with the worst impact gives the words. The numbers are sums of the balancers that have had
- * the trouble at the same time.
+ * the fault at the same time.
  * @param all at least one. The first one is preferred, and is not named as the source
  */
 export function summaryOf(all: readonly NamedImpact[]): Summary {

@@ -52,7 +52,7 @@ export interface PoolOutcome {
   readonly backup: string | undefined
 }
 
-/** Knows what has happened to the requests of the last seconds, and finds the troubles that only they show. */
+/** Knows what has happened to the requests of the last seconds, and finds the faults that only they show. */
 export class TrafficWatch {
   readonly silence = new Silence()
   /** The newest is last. */

@@ -52,7 +52,7 @@ export async function scaleList(sources: Sources, shown: readonly Replicas[]): P
     ...scaleReport(replicas),
     why: replicas.why,
     isBlocked: isBlocked(replicas),
-    warnings: [
+    alerts: [
       ...replicaAlerts(facts, replicas),
       // The command of a pool has alerts of its own.
       ...facts.raised

@@ -33,11 +33,11 @@ test.each<[string, Partial<SinkStatus>, string[]]>([
   ['is slow', { behindBytes: 9, behindMs: 90_000 }, ['sink-behind']],
   ['rejects records', rejected(0), ['sink-rejects']],
   ['has rejected records long ago', rejected(4_000_000), []],
-])('a sink that %s gets its warnings', (_title, changes, codes) => {
+])('a sink that %s gets its alerts', (_title, changes, codes) => {
   expect(watchOf([{ ...WELL, ...changes }]).codes()).toEqual(codes)
 })
 
-test('lost lines are a warning for an hour, and stay in the status', () => {
+test('lost lines raise an alert for an hour, and stay in the status', () => {
   const own = [{ ...WELL, lostBytes: 3 * 2 ** 20 }]
   const { watch, clock, codes } = watchOf(own)
   expect(watch.alerts().map(toSentence)[0]).toContain('log.ship.otlp on lb has lost lines (3 MiB)')
@@ -49,7 +49,7 @@ test('lost lines are a warning for an hour, and stay in the status', () => {
   expect(codes()).toEqual(['sink-lost'])
 })
 
-test('a balancer has one warning for all hosts', () => {
+test('a balancer has one alert for all hosts', () => {
   const words = '\u001b[31m€"'.repeat(100)
   const other = ['otlp', 'elasticsearch', 'syslog', 'file'].map(sink => ({
     ...WELL,
@@ -64,7 +64,7 @@ test('a balancer has one warning for all hosts', () => {
   expect([...sentences, ...watch.reports().map(({ note }) => note)].join()).not.toContain('\u001b')
 })
 
-test('a log that was emptied is a warning, although the size of the loss is not known', () => {
+test('a log that was emptied raises an alert, although the size of the loss is not known', () => {
   const { watch } = watchOf([{ ...WELL, gapsWithoutSize: 1 }])
   expect(watch.alerts().map(toSentence)).toEqual([expect.stringContaining('may lack lines')])
   expect(watch.reports()).toMatchObject([{ note: 'up to date; lines may be lost' }])

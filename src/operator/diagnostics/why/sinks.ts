@@ -33,7 +33,7 @@ const FAILING_MS_MIN = 30_000
 const FIRST_FAILING_MS_MIN = 3_000
 const BEHIND_MS_MIN = 60_000
 /** Lost and rejected lines are an alert for this long. Their counts stay in `status`. */
-const LOSS_WARNING_MS = 3_600_000
+const LOSS_ALERT_MS = 3_600_000
 
 export class SinkWatch {
   readonly #deps: Deps
@@ -58,7 +58,7 @@ export class SinkWatch {
     }))
   }
 
-  /** Returns one alert for all hosts that have the same trouble with a sink. */
+  /** Returns one alert for all hosts that have the same problem with a sink. */
   alerts(): SinkAlert[] {
     return [...groupBy(this.#all(), ({ sink }) => sink).values()].flatMap(alertsOf)
   }
@@ -90,7 +90,7 @@ export class SinkWatch {
   }
 }
 
-/** @param hosts the same sink on several hosts. An alert has the words of the first one with that trouble */
+/** @param hosts the same sink on several hosts. An alert has the words of the first one with that problem */
 function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
   const alerts: SinkAlert[] = []
   const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkAlert) => {
@@ -110,11 +110,11 @@ function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
     }),
   )
   add(
-    ({ lostAgoMs }) => lostAgoMs !== undefined && lostAgoMs < LOSS_WARNING_MS,
+    ({ lostAgoMs }) => lostAgoMs !== undefined && lostAgoMs < LOSS_ALERT_MS,
     ({ all, about }) => ({ code: 'sink-lost', ...about, bytes: sumOf(all, 'lostBytes') }),
   )
   add(
-    ({ rejected }) => rejected !== undefined && rejected.agoMs < LOSS_WARNING_MS,
+    ({ rejected }) => rejected !== undefined && rejected.agoMs < LOSS_ALERT_MS,
     ({ first, all, about }) => ({
       code: 'sink-rejects',
       ...about,

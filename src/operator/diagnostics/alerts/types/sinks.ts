@@ -1,7 +1,7 @@
 /** Alerts about the sinks of `log.ship`. `why/sinks.ts` raises them for all hosts together. */
 import { age, count, type AlertTypes, ifKnown, say, size } from '../../../../base/tools/index.ts'
 
-/** A trouble with one key of `log.ship` on `hosts`. `problem` has the sink's words. Numbers are sums for the hosts. */
+/** A problem with one key of `log.ship` on `hosts`. `problem` has the sink's words. Numbers are sums for the hosts. */
 export type SinkAlert = { readonly sink: string; readonly hosts: readonly string[] } & (
   | { readonly code: 'sink-fails'; readonly problem?: string; readonly forMs?: number }
   | { readonly code: 'sink-behind'; readonly behindMs: number; readonly bytes: number }

@@ -1,4 +1,4 @@
-/** Twenty kinds of trouble, and what the summary must say of each. */
+/** Twenty faults, and what the summary must say of each. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,8 +8,8 @@ import { eventually } from '../../../lab/harness/wait.ts'
 import type { Status } from '../../../src/cluster/api/index.ts'
 import { type Shop, type ShopOptions, type ServerName, SERVERS } from './shop.ts'
 
-export interface Trouble extends ShopOptions {
-  /** Starts the trouble. */
+export interface Fault extends ShopOptions {
+  /** Starts the fault. */
   readonly cause: (shop: Shop) => Promise<unknown> | void
   readonly summary: RegExp
   readonly detail?: RegExp
@@ -19,7 +19,7 @@ export interface Trouble extends ShopOptions {
   readonly next?: RegExp
   /** Checks an effect on users that the ring's own load cannot see. @returns the result in words */
   readonly confirm?: (shop: Shop) => Promise<string>
-  /** True if the trouble ends by itself within seconds. */
+  /** True if the fault ends by itself within seconds. */
   readonly isShort?: boolean
 }
 
@@ -54,7 +54,7 @@ async function confirmExpiry({ tier, hosts }: Shop): Promise<string> {
   return `All ${lost} requests over HTTPS failed: ${failures[0]?.what}.`
 }
 
-export const TROUBLES: Readonly<Record<string, Trouble>> = {
+export const FAULTS: Readonly<Record<string, Fault>> = {
   'process killed': {
     cause: shop => signal(shop, 'KILL'),
     summary: /web-2 crashed\./,

@@ -1,5 +1,5 @@
 /**
- * The dashboard in Chromium, beside a real ring under load. `npm test` runs one trouble;
+ * The dashboard in Chromium, beside a real ring under load. `npm test` runs one fault;
  * `npm run test:slow` runs all. With `PICTURES=DIR`, it saves a picture of each state.
  */
 import { join } from 'node:path'
@@ -17,10 +17,10 @@ import { verdictOn } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
 import { SERVERS, Shop } from './support/shop.ts'
-import { type Trouble, TROUBLES } from './support/troubles.ts'
+import { type Fault, FAULTS } from './support/faults.ts'
 
 const PICTURES = process.env['PICTURES']
-/** After this time, the metrics are those of the trouble. */
+/** After this time, the metrics are those of the fault. */
 const SETTLE_MS = 2_500
 
 let browser: Browser
@@ -72,37 +72,37 @@ async function checkViews(page: Page, name: string): Promise<void> {
 }
 
 test('the summary names a server that keeps crashing, and agrees with the load', () =>
-  checkTrouble('crash loop', false))
+  checkFault('crash loop', false))
 
-test.each(Object.keys(TROUBLES))(
+test.each(Object.keys(FAULTS))(
   'the summary is true, and agrees with the load: %s',
   { tags: ['long', 'endurance'] },
-  name => checkTrouble(name, true),
+  name => checkFault(name, true),
 )
 
-/** @param isThorough also checks each view, and how soon the page names the trouble. That needs a quiet machine */
-async function checkTrouble(name: string, isThorough: boolean): Promise<void> {
-  const trouble = TROUBLES[name] as Trouble
-  await using shop = await Shop.open(trouble)
+/** @param isThorough also checks each view, and how soon the page names the fault. That needs a quiet machine */
+async function checkFault(name: string, isThorough: boolean): Promise<void> {
+  const fault = FAULTS[name] as Fault
+  await using shop = await Shop.open(fault)
   await using page = await shop.openPage(browser)
   const allShown = await follow(page)
   await eventually(
     () => shop.load.stats().good,
     good => good >= 50,
   )
-  await trouble.cause(shop)
+  await fault.cause(shop)
 
   const fits = ({ summary, detail }: Shown) =>
-    trouble.summary.test(summary) && (trouble.detail?.test(detail) ?? true)
+    fault.summary.test(summary) && (fault.detail?.test(detail) ?? true)
   const shown = await eventually(allShown, all => all.some(fits))
   const { summary, isRed } = shown.find(fits) as Shown
-  if (trouble.status !== undefined) expect(isRed).toBe(trouble.status === 'outage')
-  const { next } = trouble
+  if (fault.status !== undefined) expect(isRed).toBe(fault.status === 'outage')
+  const { next } = fault
   if (next !== undefined) await page.locator('.next', { hasText: next }).waitFor()
-  if (PICTURES && !trouble.isShort) await sleep(systemClock, SETTLE_MS)
+  if (PICTURES && !fault.isShort) await sleep(systemClock, SETTLE_MS)
   if (isThorough) await checkViews(page, name)
 
-  const confirmed = (await trouble.confirm?.(shop)) ?? ''
+  const confirmed = (await fault.confirm?.(shop)) ?? ''
   await shop.load.stop()
   const failed = shop.failedCount()
   // Requests that never reach HAProxy cannot be counted. The summary says that none gets through.
@@ -135,7 +135,7 @@ test('the slider and muster history --at say what the page showed live', { tags:
   shop.setFault('web-3', 'check-fails')
   await page.getByText('web-3 fails the health check').first().waitFor()
   await pick()
-  await checkViews(page, 'two troubles')
+  await checkViews(page, 'two faults')
   shop.setFault('web-1', 'errors')
   await untilSummary(page, /requests failed/)
   await pick()
@@ -166,7 +166,7 @@ test('the slider and muster history --at say what the page showed live', { tags:
   }
 })
 
-test('a wanted drain does not hide a trouble, and is not part of it', { tags: 'long' }, async () => {
+test('a wanted drain does not hide a fault, and is not part of it', { tags: 'long' }, async () => {
   await using shop = await Shop.open()
   await using page = await shop.openPage(browser)
   await shop.tier.ask(shop.lb, 'drain', 'web-1', '--reason', 'new kernel')

@@ -10,7 +10,7 @@ import { send } from '../../lab/harness/keys.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
-test('status, doctor and /metrics name a sink that refuses, without its token, and that is no harm', {
+test('status, doctor and /metrics name a sink that refuses, without its token, and the status stays ok', {
   tags: 'long',
 }, async () => {
   await using sink = createServer((request, response) => {

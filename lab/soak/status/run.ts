@@ -1,4 +1,4 @@
-/** `npm run soak -- --verdict`: random faults on a site under load. Each second, the summary must agree with the load's ledger. */
+/** `npm run soak -- --status`: random faults on a site under load. Each second, the summary must agree with the load's ledger. */
 import { summaryLine } from '../../../src/cluster/api/index.ts'
 import { groupBy, messageOf, seededRandom, sleep, systemClock } from '../../../src/base/tools/index.ts'
 import { ledgerText, objectionTo, objectionToPager, type Span, type Statement } from './compare.ts'
@@ -23,7 +23,7 @@ const FAULT_SECONDS = [12, 32] as const
 const CALM_SECONDS = [5, 40] as const
 
 /** @returns the exit status */
-export async function runVerdict(options: RunOptions): Promise<number> {
+export async function checkStatus(options: RunOptions): Promise<number> {
   const { seed, minutes, isVerbose, say } = options
   say(`the summary of two balancers against the ledger of their load, ${minutes} minutes, seed ${seed}`)
   await using site = await Site.open()
@@ -46,7 +46,7 @@ export async function runVerdict(options: RunOptions): Promise<number> {
   const isGood = slices.size === 0 && problem === undefined
   if (!isGood)
     say(
-      `logs: ${site.tier.keepLogs()}; replay: npm run soak -- --verdict --seed ${seed} --minutes ${minutes}`,
+      `logs: ${site.tier.keepLogs()}; replay: npm run soak -- --status --seed ${seed} --minutes ${minutes}`,
     )
   const total = Math.ceil(((live.at(-1)?.atMs ?? startMs) - startMs) / SLICE_MS)
   const failed = site.requests.filter(({ error }) => error !== undefined).length

@@ -139,7 +139,7 @@ function isAllLost(requests: readonly Request[], fromMs: number, toMs: number): 
   )
 }
 
-/** After a trouble, the summary does not say "All is well" for ten minutes. So its other good words count, too. */
+/** After a fault, the summary does not say "All is well" for ten minutes. So its other good words count, too. */
 function isReassuring(summary: Summary): boolean {
   return (
     /All is well|not affected|is over/.test(summaryLine(summary)) ||
