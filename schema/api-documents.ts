@@ -1,7 +1,7 @@
 /** Makes schema/openapi.json and docs/api.md from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
 import * as answers from '../src/cluster/api/answers/index.ts'
-import type { Caller, Route } from '../src/cluster/api/route.ts'
+import type { Caller, ApiRoute } from '../src/cluster/api/route.ts'
 import { ROUTES } from '../src/cluster/api/routes.ts'
 
 type Schema = z.core.JSONSchema.JSONSchema
@@ -35,7 +35,7 @@ const NODE: Parameter = {
   schema: { type: 'string' },
 }
 
-const routes = Object.entries<Route>(ROUTES)
+const routes = Object.entries<ApiRoute>(ROUTES)
 
 /** Returns `schema/openapi.json`, in OpenAPI 3.1. */
 export function openApiDocument(): string {
@@ -123,7 +123,7 @@ An answer whose status is not 200 is an [ErrorAnswer](#erroranswer).
 | 502 | The agent that \`node\` names does not answer. |
 | 503 | The agent starts or ends. |`
 
-function operationOf(endpoint: string, route: Route): object {
+function operationOf(endpoint: string, route: ApiRoute): object {
   const { summary, rights, body, answer, format = 'json' } = route
   const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
   return {
@@ -155,7 +155,7 @@ function contentOf(mediaType: string, schemaName: string): object {
   return { [mediaType]: { schema: { $ref: SCHEMAS + schemaName } } }
 }
 
-function parametersOf({ query, rights }: Route): Parameter[] {
+function parametersOf({ query, rights }: ApiRoute): Parameter[] {
   const { properties = {}, required = [] } = query === undefined ? {} : jsonSchemaOf(query, 'output')
   const own = Object.entries(properties).map(([name, property]) => {
     const { description, ...schema } = property as Schema
@@ -191,7 +191,7 @@ function dropNoise({ jsonSchema: made }: { jsonSchema: Schema }): void {
   if (made.format === 'date-time') delete made.pattern
 }
 
-function requestSection(endpoint: string, route: Route): string[] {
+function requestSection(endpoint: string, route: ApiRoute): string[] {
   const { summary, answer, format, body, isForBalancers, showsSecrets } = route
   const sentences = [
     summary,

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../src/base/tools/index.ts'
 import {
   type MemberInfo,
-  type MemberEntry,
+  type SwimEntry,
   type MemberState,
   PlainTable,
 } from '../../src/gossip/memberlist/index.ts'
@@ -58,20 +58,20 @@ test('a probe that still holds a reaped member reads its last values', () => {
   expect([table.get('m1'), member.name, member.vsn]).toEqual([undefined, 'm1', [1, 5, 2, 2, 5, 5]])
 })
 
-const isUp = (member: MemberEntry): boolean => member.state === 'alive' || member.state === 'suspect'
+const isUp = (member: SwimEntry): boolean => member.state === 'alive' || member.state === 'suspect'
 
 function changed(
-  member: MemberEntry | undefined,
+  member: SwimEntry | undefined,
   state: MemberState,
   nowMs: number,
-): MemberEntry | undefined {
+): SwimEntry | undefined {
   member?.setState(state, nowMs)
   if (member !== undefined) member.incarnation++
   if (member !== undefined) member.hasFailedLastProbe = nowMs % 2 === 0
   return member
 }
 
-function told(member: MemberEntry | undefined): string {
+function told(member: SwimEntry | undefined): string {
   if (member === undefined) return 'nobody'
   const { name, ip, port, incarnation, state, stateChangedAtMs, hasFailedLastProbe } = member
   return [name, ip, port, incarnation, state, stateChangedAtMs, hasFailedLastProbe].join(' ')

@@ -3,7 +3,7 @@ import {
   type Alive,
   type MemberInfo,
   MemberInfoGetters,
-  type MemberEntry,
+  type SwimEntry,
   type MemberState,
   type SwimTable,
   type Suspicion,
@@ -64,21 +64,21 @@ export class ColumnTable implements SwimTable {
     return this.#size
   }
 
-  get(name: string): MemberEntry | undefined {
+  get(name: string): SwimEntry | undefined {
     const number = this.roll.find(name)
     return number === undefined || this.announced[number] === undefined
       ? undefined
       : new ColumnEntry(this, number)
   }
 
-  *all(): IterableIterator<MemberEntry> {
+  *all(): IterableIterator<SwimEntry> {
     const { announced } = this
     for (let number = 0; number < announced.length; number++) {
       if (announced[number] !== undefined) yield new ColumnEntry(this, number)
     }
   }
 
-  add(announced: MemberInfo, nowMs: number): MemberEntry {
+  add(announced: MemberInfo, nowMs: number): SwimEntry {
     const number = this.roll.enter(announced.name)
     if (number >= this.states.length) this.#grow(number + 1)
     this.announced[number] = announced
@@ -91,9 +91,9 @@ export class ColumnTable implements SwimTable {
   }
 
   nextToProbe(
-    isWanted: (member: MemberEntry) => boolean,
-    isReapable: (member: MemberEntry) => boolean,
-  ): MemberEntry | undefined {
+    isWanted: (member: SwimEntry) => boolean,
+    isReapable: (member: SwimEntry) => boolean,
+  ): SwimEntry | undefined {
     for (let tries = 0; tries < this.#size + 1; tries++) {
       if (this.#cursor >= this.#size) this.#wrap(isReapable)
       else {
@@ -104,13 +104,13 @@ export class ColumnTable implements SwimTable {
     return undefined
   }
 
-  randomMembers(count: number, isWanted: (member: MemberEntry) => boolean): MemberEntry[] {
+  randomMembers(count: number, isWanted: (member: SwimEntry) => boolean): SwimEntry[] {
     const size = this.#size
     if (size < 3 * count) {
       const all = Array.from({ length: size }, (_, place) => this.#at(place))
       return shuffle(all, this.#random).filter(isWanted).slice(0, count)
     }
-    const chosen: MemberEntry[] = []
+    const chosen: SwimEntry[] = []
     const numbers: number[] = []
     for (let draw = 0; draw < 3 * size && chosen.length < count; draw++) {
       const place = this.#random.below(size)
@@ -145,7 +145,7 @@ export class ColumnTable implements SwimTable {
     this.#probeList[place] = number
   }
 
-  #wrap(isReapable: (member: MemberEntry) => boolean): void {
+  #wrap(isReapable: (member: SwimEntry) => boolean): void {
     const list = this.#probeList
     let kept = 0
     for (let place = 0; place < this.#size; place++) {
@@ -190,7 +190,7 @@ function grown<T extends Uint8Array | Uint32Array | Float64Array>(from: T, to: T
 }
 
 /** One member's entry. It reads and writes the columns of its table. */
-class ColumnEntry extends MemberInfoGetters implements MemberEntry {
+class ColumnEntry extends MemberInfoGetters implements SwimEntry {
   readonly table: ColumnTable
   readonly number: number
   /**

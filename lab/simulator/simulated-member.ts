@@ -1,7 +1,7 @@
 import type { Address, Random, Timer } from '../../src/base/tools/index.ts'
 import {
   type MemberChange,
-  type Effect,
+  type SwimEffect,
   encodeMessage,
   type Delegate,
   type Member,
@@ -179,12 +179,12 @@ export class SimulatedMember {
     })
   }
 
-  #perform(effects: readonly Effect[]): void {
+  #perform(effects: readonly SwimEffect[]): void {
     for (const effect of effects) this.#performOne(effect)
     this.#arm()
   }
 
-  #performOne(effect: Effect): void {
+  #performOne(effect: SwimEffect): void {
     switch (effect.kind) {
       case 'send':
         return this.#sendParts(effect.to, effect.parts, effect.crc)
@@ -201,7 +201,7 @@ export class SimulatedMember {
     }
   }
 
-  #changed({ change, member }: Extract<Effect, { kind: 'changed' }>): void {
+  #changed({ change, member }: Extract<SwimEffect, { kind: 'changed' }>): void {
     const { name, ip, port, state } = member
     this.#world.changed(this, change, member)
     if (this.serf !== undefined) this.serf.memberChanged(change, member)
@@ -242,7 +242,7 @@ export class SimulatedMember {
     if (refused === undefined) this.serf?.mergeState(list.userState, list.join)
   }
 
-  #streamPing({ to, ping }: Extract<Effect, { kind: 'stream-ping' }>): void {
+  #streamPing({ to, ping }: Extract<SwimEffect, { kind: 'stream-ping' }>): void {
     this.traffic.streams++
     this.traffic.streamBytes += STREAM_PING_BYTES
     this.#toPeer('stream', to, peer => {

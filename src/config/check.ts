@@ -2,7 +2,7 @@ import * as z from 'zod'
 import { hintFor, isSecretSetting, mayShowSecret } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { schemasAt } from './schema-walk.ts'
-import type { Path, Source } from './text-file.ts'
+import type { Path, SettingsSource } from './text-file.ts'
 
 /**
  * Checks a document, such as `muster.yaml`, against a schema.
@@ -10,7 +10,7 @@ import type { Path, Source } from './text-file.ts'
  */
 export function checkAgainst<T extends z.ZodType>(
   schema: T,
-  source: Source,
+  source: SettingsSource,
   ignoresConflicts = false,
 ): { value?: z.output<T>; problems: readonly ConfigProblem[] } {
   if (source.problems.length > 0) return { problems: source.problems }
@@ -25,7 +25,7 @@ function isConflict(issue: Issue): boolean {
   return issue.code === 'custom' && issue.params?.['isConflict'] === true
 }
 
-type SourceWithSchema = Source & { readonly schema: z.ZodType }
+type SourceWithSchema = SettingsSource & { readonly schema: z.ZodType }
 type Issue = z.core.$ZodIssue
 
 function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): ConfigProblem[] {
@@ -43,7 +43,7 @@ function problemsOf(issue: Issue, parent: Path, source: SourceWithSchema): Confi
   return [{ path: path.join('.'), ...messageFor(issue, path, source) }]
 }
 
-function messageFor(issue: Issue, path: Path, source: Source): Omit<ConfigProblem, 'path'> {
+function messageFor(issue: Issue, path: Path, source: SettingsSource): Omit<ConfigProblem, 'path'> {
   let value: unknown = source.value
   for (const key of path) value = (value as Record<PropertyKey, unknown> | undefined)?.[key]
   const parent = path.slice(0, -1)
@@ -77,7 +77,11 @@ function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigPr
 }
 
 /** Reports an invalid name that the user has chosen, such as the name of a service. */
-function invalidName(issue: z.core.$ZodIssueInvalidKey, path: Path, source: Source): ConfigProblem {
+function invalidName(
+  issue: z.core.$ZodIssueInvalidKey,
+  path: Path,
+  source: SettingsSource,
+): ConfigProblem {
   const key = String(path.at(-1) ?? '')
   const rule = issue.issues[0]?.message ?? 'not allowed here'
   const text =

@@ -1,5 +1,5 @@
 import { setAt, type Setting, valueFromText } from './settings.ts'
-import { EMPTY_SOURCE, type Source } from './text-file.ts'
+import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
 /** The name of the service that runs the command after `--`. */
 export const COMMAND_SERVICE = 'web'
@@ -25,7 +25,7 @@ export function commandDefaults(command: readonly string[], { PORT }: Variables)
 }
 
 /** Makes a service from the command after `--`, which is the `CMD` of a container's image. */
-export function commandSource(command: readonly string[], env: Variables): Source {
+export function commandSource(command: readonly string[], env: Variables): SettingsSource {
   if (command.length === 0) return EMPTY_SOURCE
   const service: Record<string, unknown> = { command: [...command] }
   const given = [...VARIABLES].filter(([name]) => (env[name] ?? '') !== '')
@@ -33,7 +33,7 @@ export function commandSource(command: readonly string[], env: Variables): Sourc
     const setting = { path, kind, flag: '', serfKey: '', placeholder: '', help: '' }
     setAt(service, path, valueFromText(setting, [env[name] ?? '']))
   }
-  const place: Source['place'] = path => {
+  const place: SettingsSource['place'] = path => {
     const name = given.find(([, setting]) => path.slice(2).join('.').startsWith(setting.path))?.[0]
     const isOwn = path[0] === 'services' && path[1] === COMMAND_SERVICE
     return isOwn ? { where: name ?? 'the command after --', details: [] } : undefined

@@ -18,7 +18,7 @@ import type { NodeSettings } from '../cluster/node/schema.ts'
 
 type ClusterSettings = Settings['cluster']
 
-export type BalancerSettings = NonNullable<Settings['balancer']> & {
+export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   /** The path of HAProxy's configuration file. */
   readonly config: string
   /** The same settings without defaults, as the user has written them. */
@@ -30,7 +30,7 @@ export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster
   NodeSettings & {
     readonly api: { readonly socket: string }
     readonly services: readonly ServiceSpec[]
-    readonly balancer?: BalancerSettings | undefined
+    readonly balancer?: CompleteBalancerSettings | undefined
   }
 
 /** The address where a Serf agent offers its RPC by default. */

@@ -4,7 +4,7 @@
  * module owns the schema of its settings.
  */
 export { balancer as balancerSchema } from './balancer.ts'
-export type { BalancerSettings } from './complete.ts'
+export type { CompleteBalancerSettings } from './complete.ts'
 export type { ConfigWorld } from './drivers/world.ts'
 export { loadLastGood, saveLastGood } from './last-good.ts'
 export { type AgentConfig, type ConfigInput, loadConfig, withoutDefaults } from './load.ts'

@@ -11,7 +11,7 @@ import { resolvePath, resolvePaths } from './schema-walk.ts'
 import { isRecord, setAt, type Setting, SETTINGS, valueFromText, variableOf } from './settings.ts'
 import { servicesDirSource } from './services-dir.ts'
 import { mergeSources, replacedLists, serfSource, yamlSource } from './source.ts'
-import { EMPTY_SOURCE, type Source } from './text-file.ts'
+import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
@@ -120,7 +120,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
 }
 
 /** A service can have its command in one source, and its other settings in another one. */
-function servicesWithoutCommand({ value, place }: Source): ConfigProblem[] {
+function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem[] {
   const { services } = value as { readonly services?: unknown }
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
     const path = ['services', name]
@@ -130,7 +130,7 @@ function servicesWithoutCommand({ value, place }: Source): ConfigProblem[] {
   })
 }
 
-function withoutServices(source: Source, names: readonly string[]): Source {
+function withoutServices(source: SettingsSource, names: readonly string[]): SettingsSource {
   const { services } = source.value as { readonly services?: object }
   if (names.length === 0 || !isRecord(services)) return source
   const others = Object.entries(services).filter(([name]) => !names.includes(name))
@@ -144,7 +144,7 @@ export function withoutDefaults(settings: unknown, written: unknown): unknown {
   return Object.fromEntries(keys.map(key => [key, withoutDefaults(settings[key], written[key])]))
 }
 
-function withAbsolutePaths(source: Source, folder: string): Source {
+function withAbsolutePaths(source: SettingsSource, folder: string): SettingsSource {
   return { ...source, value: resolvePaths(source.value, [FileSchema], folder) }
 }
 
@@ -152,7 +152,7 @@ function withAbsolutePaths(source: Source, folder: string): Source {
 const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 
 /** Replaces host names by IP addresses where Serf accepts them, too. */
-function withIpAddresses(source: Source, world: ConfigWorld): Source {
+function withIpAddresses(source: SettingsSource, world: ConfigWorld): SettingsSource {
   const { cluster } = source.value as { readonly cluster?: unknown }
   if (!isRecord(cluster)) return source
   const replaced = { ...cluster }
@@ -193,7 +193,7 @@ function fileSource(
   { serf = false }: ConfigInput,
   world: ConfigWorld,
   problems: ConfigProblem[],
-): Source {
+): SettingsSource {
   const workingDirectory = world.workingDirectory()
   try {
     const text = read()
@@ -207,7 +207,7 @@ function fileSource(
   }
 }
 
-function flagSource(flags: Readonly<Record<string, readonly string[]>>): Source {
+function flagSource(flags: Readonly<Record<string, readonly string[]>>): SettingsSource {
   const settings = SETTINGS.filter(({ flag }) => flag !== '' && Object.hasOwn(flags, flag))
   const textsOf = ({ flag }: Setting) => flags[flag] ?? []
   const source = textSource(settings, textsOf, ({ flag }) => `-${flag}`)
@@ -232,7 +232,7 @@ function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem
   return all
 }
 
-function environmentSource(env: Variables): Source {
+function environmentSource(env: Variables): SettingsSource {
   // There is no variable for the role, which is a tag, or for `mdns` as a whole.
   const available = SETTINGS.filter(({ kind }) => kind !== 'role' && kind !== 'object')
   const settings = available
@@ -270,10 +270,10 @@ function textSource(
   settings: readonly Setting[],
   textsOf: (setting: Setting) => readonly string[],
   nameOf: (setting: Setting) => string,
-): Source {
+): SettingsSource {
   const value: Record<string, unknown> = {}
   for (const setting of settings) setAt(value, setting.path, valueFromText(setting, textsOf(setting)))
-  const place: Source['place'] = keys => {
+  const place: SettingsSource['place'] = keys => {
     const wanted = keys.join('.')
     const setting = settings.find(({ path }) => wanted === path || wanted.startsWith(`${path}.`))
     return setting === undefined ? undefined : { where: nameOf(setting), details: [] }

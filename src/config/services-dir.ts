@@ -4,9 +4,9 @@ import type { ConfigWorld } from './drivers/world.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
 import { FILES, servicesIn } from './s6-service.ts'
-import { EMPTY_SOURCE, type Source } from './text-file.ts'
+import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
 
-interface ServicesDir extends Source {
+interface ServicesDir extends SettingsSource {
   /** Services that do not run, even if other sources have settings for them. */
   readonly down: readonly string[]
 }
@@ -55,7 +55,7 @@ export function servicesDirSource(settings: unknown, world: ConfigWorld): Servic
   const count = Object.keys(services).length
   if (count > SERVICES_EXPECTED)
     warnings.push(`${directory}: has ${count} services; to start so many takes minutes`)
-  const place: Source['place'] = ([section, name]) => {
+  const place: SettingsSource['place'] = ([section, name]) => {
     const isOwn = section === 'services' && Object.hasOwn(services, String(name))
     return isOwn ? { where: `${directory}/${String(name)}`, details: [] } : undefined
   }

@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { BalancerSettingsAnswer } from '../cluster/api/index.ts'
 import { formatAddress } from '../base/tools/index.ts'
-import type { BalancerSettings } from './complete.ts'
+import type { CompleteBalancerSettings } from './complete.ts'
 import type { AgentConfig } from './load.ts'
 import { FileSchema, type Settings } from './schema.ts'
 import { isRecord } from './settings.ts'
@@ -148,7 +148,7 @@ const SECTIONS = ['balancer', 'acme', 'dashboard', 'notify'] as const
 /** Returns what a balancer tells the others. @param inForce the section `balancer`, which a rollback may have replaced */
 export function ownSharedSettings(
   { acme, dashboard, notify, origin }: AgentConfig,
-  inForce: { readonly settings: BalancerSettings; readonly template?: string | undefined },
+  inForce: { readonly settings: CompleteBalancerSettings; readonly template?: string | undefined },
 ): BalancerSettingsAnswer {
   const written: { readonly acme?: object; readonly dashboard?: object } = origin.settings
   const { listen, ...page } = dashboard

@@ -2,10 +2,10 @@ import { isDeepStrictEqual } from 'node:util'
 import { hintFor } from '../base/tools/index.ts'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAt, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
-import { parseText, type Path, type Source } from './text-file.ts'
+import { parseText, type Path, type SettingsSource } from './text-file.ts'
 
 /** Reads a `muster.yaml`. Never throws: errors are in `problems`. */
-export function yamlSource(name: string, text: string): Source {
+export function yamlSource(name: string, text: string): SettingsSource {
   const file = parseText(name, text)
   const problems = [...file.problems]
   if (text.trim() === '')
@@ -15,7 +15,7 @@ export function yamlSource(name: string, text: string): Source {
 }
 
 /** Reads a configuration file of Serf. As in Serf, keys can be in upper or lower case. */
-export function serfSource(name: string, text: string): Source {
+export function serfSource(name: string, text: string): SettingsSource {
   const file = parseText(name, textOfFirstValue(text))
   const problems = [...file.problems]
   const warnings: string[] = []
@@ -41,7 +41,7 @@ export function serfSource(name: string, text: string): Source {
     } else if (problems.length < PROBLEMS_SHOWN) problems.push(unknownSerfKey(key, file))
     else problems.push(HIDDEN_PROBLEM)
   }
-  const place: Source['place'] = path => {
+  const place: SettingsSource['place'] = path => {
     // The path of a setting from Serf's file has one or two keys, such as `cluster.bind`.
     const key = keyByPath.get(String(path[0])) ?? keyByPath.get(path.slice(0, 2).join('.'))
     return key === undefined ? undefined : file.place([key])
@@ -54,7 +54,7 @@ const JOINED_LIST =
   /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/
 
 /** A later source wins. Maps are merged by key. */
-export function mergeSources(sources: readonly Source[]): Source {
+export function mergeSources(sources: readonly SettingsSource[]): SettingsSource {
   return {
     value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
     place: (path, wrongKey) => {
@@ -75,7 +75,7 @@ export function mergeSources(sources: readonly Source[]): Source {
 }
 
 /** Returns a warning for each list that loses items, because a later file replaces it. */
-export function replacedLists(files: readonly Source[]): string[] {
+export function replacedLists(files: readonly SettingsSource[]): string[] {
   return files.flatMap((file, index) => {
     const earlier = mergeSources(files.slice(0, index))
     return pathsOfLostItems(earlier.value, file.value, []).map(
@@ -94,7 +94,7 @@ function pathsOfLostItems(before: unknown, after: unknown, path: Path): Path[] {
 }
 
 /** Finds the source of an item in a joined list, and the path that the item has there. */
-function itemOfJoinedList(sources: readonly Source[], path: Path) {
+function itemOfJoinedList(sources: readonly SettingsSource[], path: Path) {
   const at = path.findIndex((_, length) => JOINED_LIST.test(path.slice(0, length).join('.')))
   if (at < 0) return undefined
   let index = Number(path[at])
@@ -164,7 +164,7 @@ function convertValue({ kind }: Setting, value: unknown): unknown {
   return Object.fromEntries(entries.map(([key, option]) => [key.toLowerCase(), option]))
 }
 
-function unknownSerfKey(key: string, file: Source): ConfigProblem {
+function unknownSerfKey(key: string, file: SettingsSource): ConfigProblem {
   const usedKeys = SETTINGS.map(({ serfKey }) => serfKey).filter(serfKey => serfKey !== '')
   const known = [...new Set([...usedKeys, ...Object.keys(SERF_KEYS_WITHOUT_EFFECT)])].sort()
   const place = file.place([], key)

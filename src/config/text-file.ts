@@ -22,7 +22,7 @@ export type Path = readonly PropertyKey[]
 export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
 
 /** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
-export interface Source {
+export interface SettingsSource {
   readonly value: unknown
   /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
   place(this: void, path: Path, wrongKey?: string): Place | undefined
@@ -37,7 +37,7 @@ const DEPTH_MAX = 64
 const ALIASES_MAX = 100
 
 /** Reads YAML or JSON. Never throws: errors are in `problems`. */
-export function parseText(name: string, text: string): Source {
+export function parseText(name: string, text: string): SettingsSource {
   if (text.length > FILE_CHARS_MAX)
     return invalidSource(name, `is larger than ${FILE_CHARS_MAX} characters`)
   try {
@@ -48,7 +48,7 @@ export function parseText(name: string, text: string): Source {
   }
 }
 
-function parseDocumentText(name: string, text: string): Source {
+function parseDocumentText(name: string, text: string): SettingsSource {
   const lines = new LineCounter()
   const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false })
   const placeOf: PlaceOf = (start, end) => excerpt(name, text, lines, start, end)
@@ -118,9 +118,14 @@ function unsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' 
   return errors
 }
 
-export const EMPTY_SOURCE: Source = { value: {}, place: () => undefined, problems: [], warnings: [] }
+export const EMPTY_SOURCE: SettingsSource = {
+  value: {},
+  place: () => undefined,
+  problems: [],
+  warnings: [],
+}
 
-function invalidSource(name: string, message: string): Source {
+function invalidSource(name: string, message: string): SettingsSource {
   return { ...EMPTY_SOURCE, problems: [{ path: '', where: name, message }] }
 }
 

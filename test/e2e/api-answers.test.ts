@@ -10,7 +10,7 @@ import { open, send } from '../../lab/harness/keys.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import * as answers from '../../src/cluster/api/answers/index.ts'
-import { apiRequest, type Endpoint, toRawRequest } from '../../src/cluster/api/index.ts'
+import { apiRequest, type ApiEndpoint, toRawRequest } from '../../src/cluster/api/index.ts'
 import { ROUTES } from '../../src/cluster/api/routes.ts'
 import { askPeer } from '../../src/cluster/api/server.ts'
 
@@ -23,7 +23,7 @@ const user = 'anna'
 const checked = new Set<string>()
 
 /** Parsing drops the fields that the schema does not know. So the answer must stay the same. */
-function check<T>(endpoint: Endpoint, answer: T): T {
+function check<T>(endpoint: ApiEndpoint, answer: T): T {
   const { data, error } = answers[ROUTES[endpoint].answer].safeParse(answer)
   expect.soft(error?.issues, endpoint).toBeUndefined()
   if (error === undefined) expect.soft(data, endpoint).toEqual(answer)

@@ -7,7 +7,12 @@ import { expect, onTestFinished, test } from 'vitest'
 import { parse } from 'yaml'
 import { thisHost } from '../../src/cli/host/import-host.ts'
 import { parseEnvFile } from '../../src/base/tools/index.ts'
-import { addToMusterYaml, type Host, importFile, templateOf } from '../../src/operator/import/index.ts'
+import {
+  addToMusterYaml,
+  type ImportHost,
+  importFile,
+  templateOf,
+} from '../../src/operator/import/index.ts'
 import { service } from '../../src/host/supervisor/schema.ts'
 
 const PACKAGES =
@@ -25,7 +30,7 @@ test('each unit of 33 Debian servers is read as systemd reads it, or its differe
   execFileSync('apt-get', ['download', '-q', ...PACKAGES], { cwd: root, stdio: 'pipe' })
   const unpack = 'dpkg --fsys-tarfile "$0" | tar -x --wildcards "./etc/default/*" "*/systemd/system/*"'
   for (const name of readdirSync(root)) spawnSync('sh', ['-c', unpack, name], { cwd: root })
-  const host: Host = {
+  const host: ImportHost = {
     ...thisHost,
     readFile: path => thisHost.readFile(`${root}${path}`),
     listDirectory: path => thisHost.listDirectory(`${root}${path}`),
@@ -42,7 +47,7 @@ test('each unit of 33 Debian servers is read as systemd reads it, or its differe
 })
 
 /** @returns the worst effect among the differences */
-function compare(root: string, host: Host, path: string): string {
+function compare(root: string, host: ImportHost, path: string): string {
   const imported = importFile(
     { path, text: host.readFile(path) ?? host.readFile(templateOf(path)) ?? '' },
     host,

@@ -1,4 +1,4 @@
-import type { Host } from '../../src/operator/import/index.ts'
+import type { ImportHost } from '../../src/operator/import/index.ts'
 
 const GROUPS = new Map([
   ['root', 0],
@@ -7,7 +7,7 @@ const GROUPS = new Map([
 ])
 
 /** Makes a host for an import. It has these files, and the users `root` and `shop`. */
-export function hostWith(files: Readonly<Record<string, string>> = {}): Host {
+export function hostWith(files: Readonly<Record<string, string>> = {}): ImportHost {
   return {
     name: 'web-1.example.org',
     readFile: path => files[path],

@@ -6,7 +6,7 @@ import {
   type HealthFacts,
   LocalBalancer,
   type Report,
-  type Wanted,
+  type WantedVip,
   withoutDurations,
 } from '../../../src/balancer/vip/index.ts'
 import { INTERVAL_MS, Vrrp } from './vrrp.ts'
@@ -202,7 +202,7 @@ export class Host {
     }
   }
 
-  #apply(agent: Agent, { priority, peers, isArmed, forwardTo, needsCount }: Wanted): void {
+  #apply(agent: Agent, { priority, peers, isArmed, forwardTo, needsCount }: WantedVip): void {
     const lan = this.#lan
     this.keepalived?.setPriority(priority)
     this.#start(agent, 'configure', this.keepalived === undefined ? 200 : 30, () => {

@@ -5,7 +5,7 @@ import { yamlSource } from '../../../src/config/source.ts'
 import { messageOf } from '../../../src/base/tools/index.ts'
 import { type Scenario, USUAL, type Who } from '../index.ts'
 import { ScenarioSchema, type ScenarioSettings } from './scenario-schema.ts'
-import type { Source } from '../../../src/config/text-file.ts'
+import type { SettingsSource } from '../../../src/config/text-file.ts'
 
 /** A scenario, and the seeds to run it with. */
 export interface Planned {
@@ -39,7 +39,7 @@ export function readScenario(file: ScenarioText | undefined, flags: Flags): Plan
   return { scenario, seeds: Array.from({ length: seeds }, (_, i) => from + i) }
 }
 
-const nothing: Source = { value: {}, place: () => undefined, problems: [], warnings: [] }
+const nothing: SettingsSource = { value: {}, place: () => undefined, problems: [], warnings: [] }
 
 /** Keys that are lists. Their flags can be repeated. */
 const LISTS: ReadonlySet<string> = new Set(['partitions', 'slow'])
@@ -48,7 +48,7 @@ const MAPS: ReadonlySet<string> = new Set([...LISTS, 'churn', 'timing'])
 /** The names of flags that differ from their key. */
 const SINGULAR: Readonly<Record<string, string>> = { partitions: 'partition' }
 
-function withFlags(file: Source, flags: Flags): Source {
+function withFlags(file: SettingsSource, flags: Flags): SettingsSource {
   const problems = [...file.problems]
   const fromFlags: Record<string, unknown> = {}
   for (const [key, texts] of Object.entries(flags)) {
@@ -58,7 +58,7 @@ function withFlags(file: Source, flags: Flags): Source {
   }
   const isMap = typeof file.value === 'object' && file.value !== null && !Array.isArray(file.value)
   const value: unknown = isMap ? { ...file.value, ...fromFlags } : file.value
-  const place: Source['place'] = (path, key) => {
+  const place: SettingsSource['place'] = (path, key) => {
     const first = String(path[0] ?? key)
     return Object.hasOwn(fromFlags, first)
       ? { where: `--${SINGULAR[first] ?? first}`, details: [] }
@@ -150,7 +150,10 @@ function withoutUndefined<T extends object>(record: T): Defined<T> {
 }
 
 /** Finds settings that are valid alone, but name more members than the ring has. */
-function contradictions({ members, partitions, slow }: Scenario, source: Source): ConfigProblem[] {
+function contradictions(
+  { members, partitions, slow }: Scenario,
+  source: SettingsSource,
+): ConfigProblem[] {
   const problems: ConfigProblem[] = []
   const check = (key: string, i: number, who: Who) => {
     const path = [key, i, 'members']

@@ -7,7 +7,7 @@ import {
   wantedTags,
 } from '../../../src/cluster/tags/index.ts'
 import {
-  type Effect,
+  type PlacementEffect,
   type OwnService,
   Placement,
   readSavedPlacement,
@@ -175,7 +175,7 @@ export class Agent {
   }
 
   /** @returns true if the replicas have changed */
-  #perform(effect: Effect): boolean {
+  #perform(effect: PlacementEffect): boolean {
     if (effect.kind === 'ask') {
       for (const host of effect.hosts) this.#ask(effect.id, effect.service, host)
       return false

@@ -1,6 +1,6 @@
 import { assert, type Random } from '../../../src/base/tools/index.ts'
 import { peerOf } from '../../../src/cluster/tags/index.ts'
-import type { Effect } from '../../../src/replicas/placement/index.ts'
+import type { PlacementEffect } from '../../../src/replicas/placement/index.ts'
 import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import { SimulatedRing } from '../simulated-ring.ts'
@@ -96,7 +96,7 @@ export class Fleet implements FleetPart {
     return peer
   }
 
-  noteEffect({ name }: MachinePart, effect: Exclude<Effect, { kind: 'ask' }>): void {
+  noteEffect({ name }: MachinePart, effect: Exclude<PlacementEffect, { kind: 'ask' }>): void {
     this.counts[effect.kind === 'start' ? 'starts' : 'stops']++
     if (effect.cause.code === 'rebalance') this.counts.moves++
     this.say(`  ${name} ${effect.kind}s ${effect.service}: ${Object.values(effect.cause).join(' ')}`)

@@ -1,7 +1,7 @@
 /** The settings of a fleet, and what its parts know of each other. */
 import type { Random } from '../../../src/base/tools/index.ts'
 import type {
-  Effect,
+  PlacementEffect,
   Placement,
   Replica,
   SavedPlacement,
@@ -48,7 +48,7 @@ export interface FleetPart {
   machine(name: string): MachinePart
   between(min: number, max: number): number
   peerOf(member: SerfMember): Peer
-  noteEffect(machine: MachinePart, effect: Exclude<Effect, { kind: 'ask' }>): void
+  noteEffect(machine: MachinePart, effect: Exclude<PlacementEffect, { kind: 'ask' }>): void
   noteLoss(service: string): void
   noteDrain(machine: MachinePart, service: string): void
 }

@@ -1,5 +1,5 @@
 import { type Clock, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
-import type { BalancerSettings } from '../../config/index.ts'
+import type { CompleteBalancerSettings } from '../../config/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import { GenerationFiles } from './drivers/generation-files.ts'
 import { digestOf, type Generation, type Rollback } from './stored-generation.ts'
@@ -59,7 +59,7 @@ export class Generations {
    * Reads the generations from the disk. Returns the settings to start with: `settings` from the
    * files, or those of a rollback. A rollback ends if the files have changed since.
    */
-  async load(settings: BalancerSettings): Promise<SettingsWithTemplate> {
+  async load(settings: CompleteBalancerSettings): Promise<SettingsWithTemplate> {
     const { generations, rollback, problems } = await this.#files.read()
     for (const problem of problems) this.#log.warn({ problem }, 'cannot read an earlier configuration')
     this.#all = [...generations].sort((a, b) => a.number - b.number)
@@ -77,7 +77,7 @@ export class Generations {
   }
 
   /** Adds a generation unless the newest has these settings. Ends a rollback. Never throws. */
-  async record(settings: BalancerSettings, actor: string): Promise<void> {
+  async record(settings: CompleteBalancerSettings, actor: string): Promise<void> {
     const configuration = await this.#withTemplate(settings)
     const digest = digestOf(configuration)
     const newest = this.#all.at(-1)
@@ -91,7 +91,7 @@ export class Generations {
   }
 
   /** True if a rollback is in force, and the files still contain the same `settings`. */
-  async isUnchangedSinceRollback(settings: BalancerSettings): Promise<boolean> {
+  async isUnchangedSinceRollback(settings: CompleteBalancerSettings): Promise<boolean> {
     if (this.rolledBackTo === undefined) return false
     return this.#rollback?.insteadOf === digestOf(await this.#withTemplate(settings))
   }
@@ -108,7 +108,10 @@ export class Generations {
   }
 
   /** Saves that a generation is in force until `muster apply` or new settings in the files. */
-  async rollBackTo({ number }: Generation, inFiles: BalancerSettings | undefined): Promise<void> {
+  async rollBackTo(
+    { number }: Generation,
+    inFiles: CompleteBalancerSettings | undefined,
+  ): Promise<void> {
     // '' differs from every digest, so the rollback ends when the files have a balancer again.
     const insteadOf = inFiles === undefined ? '' : digestOf(await this.#withTemplate(inFiles))
     this.#rollback = { number, insteadOf }
@@ -121,7 +124,7 @@ export class Generations {
     await this.#save(() => this.#files.writeRollback(undefined))
   }
 
-  async #withTemplate(settings: BalancerSettings): Promise<SettingsWithTemplate> {
+  async #withTemplate(settings: CompleteBalancerSettings): Promise<SettingsWithTemplate> {
     return { settings, template: await this.#files.readTemplate(settings.template) }
   }
 

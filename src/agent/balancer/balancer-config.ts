@@ -3,11 +3,11 @@ import { CertificateFiles } from '../../balancer/acme/index.ts'
 import { type Deps, formatAddress } from '../../base/tools/index.ts'
 import type { BalancerConfig } from '../../balancer/haproxy/index.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
-import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
+import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 
 /** The balancer's settings, with the text of the user's template. */
 export interface SettingsWithTemplate {
-  readonly settings: BalancerSettings
+  readonly settings: CompleteBalancerSettings
   /** The stored text, for a rollback. If it is missing, the template's file is read. */
   readonly template?: string | undefined
 }
@@ -42,7 +42,7 @@ export function balancerConfigOf(
 /** Writes a certificate for each new name of `tls.hosts`, because HAProxy checks that its files exist. */
 export async function writePlaceholders(
   { state_dir }: AgentConfig,
-  settings: BalancerSettings,
+  settings: CompleteBalancerSettings,
   log: Deps['log'],
 ): Promise<void> {
   const [files, hosts] = [new CertificateFiles(state_dir), acmeHosts(settings)]
@@ -70,7 +70,10 @@ export async function checkBalancing(config: AgentConfig, deps: Omit<Deps, 'rand
   }
 }
 
-function settingWithAddress(address: string, { frontends, stats, template }: BalancerSettings): string {
+function settingWithAddress(
+  address: string,
+  { frontends, stats, template }: CompleteBalancerSettings,
+): string {
   // Parameters can follow the address after a space.
   const contains = (binds: readonly string[] = []) => binds.some(bind => bind.split(' ')[0] === address)
   for (const [name, { bind, tls }] of Object.entries(frontends)) {

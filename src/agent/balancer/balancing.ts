@@ -12,7 +12,7 @@ import type {
   Balancer,
   BalancerConfig,
   BalancerStatus,
-  Cause,
+  PassCause,
   Order,
   Preview,
   Receipt,
@@ -24,7 +24,7 @@ import { toNamedServer } from '../../balancer/pool/index.ts'
 import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
-import type { AgentConfig, BalancerSettings } from '../../config/index.ts'
+import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
 import { BalancerDrains, type BalancerForDrains } from '../../balancer/drain/index.ts'
 import { concurrenciesIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
@@ -73,10 +73,10 @@ export class Balancing implements BalancerForDrains {
   readonly #settingsChanges: Listeners
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
-  readonly #routes: LabelRoutes<BalancerSettings>
+  readonly #routes: LabelRoutes<CompleteBalancerSettings>
   #invalidTagCount = 0
 
-  constructor(config: AgentConfig, routes: LabelRoutes<BalancerSettings>, deps: BalancingDeps) {
+  constructor(config: AgentConfig, routes: LabelRoutes<CompleteBalancerSettings>, deps: BalancingDeps) {
     this.#config = config
     this.#routes = routes
     this.#deps = deps
@@ -90,7 +90,7 @@ export class Balancing implements BalancerForDrains {
   }
 
   /** Gives the balancer the servers of all providers. @param causes why they may have changed, for the receipt */
-  updateServers(causes: readonly Cause[] = []): void {
+  updateServers(causes: readonly PassCause[] = []): void {
     const { servers, ring, lists } = this.#deps.providers.list()
     const members = new Map(ring?.members)
     // A server that no member announces can stay for ever, in case the ring is split. An operator knows better.
@@ -166,7 +166,7 @@ export class Balancing implements BalancerForDrains {
     access?: ProviderSettings,
   ): Promise<Receipt | undefined> {
     const { balancer, providers } = this.#deps
-    const putInForce = (plan: RoutePlan<BalancerSettings>) =>
+    const putInForce = (plan: RoutePlan<CompleteBalancerSettings>) =>
       this.#routes.putInForce(plan, settings => balancer.apply(this.#configOf(next, settings), order))
     const plan = this.#routes.plan(next.settings)
     const receipt = await putInForce(plan).catch(async (failure: unknown) => {
@@ -183,19 +183,19 @@ export class Balancing implements BalancerForDrains {
     return receipt
   }
 
-  #withoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<BalancerSettings>) {
+  #withoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<CompleteBalancerSettings>) {
     return this.#routes.planWithoutRefused(
       plan,
       async settings => (await this.#preview(next, settings)).refusal,
     )
   }
 
-  #preview(next: SettingsWithTemplate, settings: BalancerSettings): Promise<Preview> {
+  #preview(next: SettingsWithTemplate, settings: CompleteBalancerSettings): Promise<Preview> {
     return this.balancer.plan(this.#configOf(next, settings))
   }
 
   /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
-  settings(): BalancerSettings {
+  settings(): CompleteBalancerSettings {
     return this.#routes.inForce.settings
   }
 
@@ -253,7 +253,7 @@ export class Balancing implements BalancerForDrains {
     return { ...status, pools, refused: status.refused + this.#invalidTagCount }
   }
 
-  #configOf(next: SettingsWithTemplate, settings: BalancerSettings): BalancerConfig {
+  #configOf(next: SettingsWithTemplate, settings: CompleteBalancerSettings): BalancerConfig {
     return balancerConfigOf(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
   }
 

@@ -8,7 +8,7 @@ import type { SerfEvent } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { RecentEvents, memberReport } from '../event-log/recent-events.ts'
+import { RecentSerfEvents, memberReport } from '../event-log/recent-events.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
@@ -93,7 +93,7 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
 /** Gives the ring's events to the handler scripts and to the API. */
 export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope, components } = node
-  const events = new RecentEvents(clock)
+  const events = new RecentSerfEvents(clock)
   scope.defer(serf.onEvent(event => events.append(event)))
   components.add({ api: { 'GET /v1/events': ({ since, wait = 0 }) => events.after(since, wait) } })
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())

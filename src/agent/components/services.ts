@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { assert } from '../../base/tools/index.ts'
-import { type Hosts, type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
+import { type DeployHosts, type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
@@ -106,7 +106,7 @@ export function manageDrains(
 /** Lets operators deploy a new version. */
 export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys> {
   const { config, serf, peers, scope, components, readConfig } = node
-  const hosts: Hosts = {
+  const hosts: DeployHosts = {
     ...peers,
     members: () => serf.members(),
     onChange: listener => serf.onChange(listener),

@@ -1,5 +1,5 @@
 import { componentLog, isMainOfContainer } from '../../base/tools/index.ts'
-import { type AgentConfig, type BalancerSettings, facilityNumber } from '../../config/index.ts'
+import { type AgentConfig, type CompleteBalancerSettings, facilityNumber } from '../../config/index.ts'
 import {
   type HostLogs,
   type KeptLines,
@@ -15,7 +15,7 @@ import type { HostContext, NodeContext } from './context.ts'
 
 interface Settings {
   readonly log: AgentConfig['log']
-  readonly accessLog: BalancerSettings['access_log'] | undefined
+  readonly accessLog: CompleteBalancerSettings['access_log'] | undefined
 }
 
 /** The time for the last lines. A host keeps the rest for its next agent, but a container may be removed. */

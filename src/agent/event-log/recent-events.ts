@@ -11,7 +11,7 @@ const PAGE_EVENTS_MAX = 512
 const INDEX_PER_MS = 1000
 
 /** The latest Serf events. A client continues after the index of its last event. */
-export class RecentEvents {
+export class RecentSerfEvents {
   readonly #clock: Clock
   readonly #entries: { readonly report: EventReport; readonly bytes: number }[] = []
   readonly #waiting = new Set<() => void>()

@@ -1,7 +1,7 @@
 import { createECDH, createHash, createPrivateKey, hkdfSync } from 'node:crypto'
 
 /** An account at the certificate authority. */
-export interface Account {
+export interface AcmeAccount {
   /** The private key, as PEM. */
   readonly key: string
   /** The hash of the public key (RFC 7638). The answer to each challenge ends with it. */
@@ -12,7 +12,7 @@ export interface Account {
  * Derives the account from a secret. Balancers with the same secret have the same account. So each
  * of them can answer every challenge, and can complete the order of another one.
  */
-export function accountOf(secret: string): Account {
+export function accountOf(secret: string): AcmeAccount {
   const scalar = Buffer.from(hkdfSync('sha256', secret, '', 'muster acme: account key', 32))
   scalar.writeUInt8(scalar.readUInt8(0) & 0x7f, 0) // a key must be less than the order of the curve
   const curve = createECDH('prime256v1')

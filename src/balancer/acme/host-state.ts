@@ -1,6 +1,6 @@
 import { type Certificate, shouldReplace, lifetimeMs, readCertificate } from './certificate.ts'
 import type { OrderError, OrderProblem, SelfCheck } from './problem.ts'
-import type { Attempt, SharedHost } from './shared-state.ts'
+import type { OrderAttempt, SharedHost } from './shared-state.ts'
 
 const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
 
@@ -33,12 +33,12 @@ export class HostState {
   inForce: Certificate | undefined
   /** True if an operator has run `muster apply` since the last attempt. */
   #isRetryRequested = false
-  #attempt: Attempt | undefined
+  #attempt: OrderAttempt | undefined
   /** The result of the last self-check. Undefined: there was none since the last change. */
   #selfCheck: (SelfCheck & { readonly atMs: number }) | undefined
   #selfCheckFailsSinceMs: number | undefined
 
-  constructor(host: string, authority: string, certificate?: Certificate, attempt?: Attempt) {
+  constructor(host: string, authority: string, certificate?: Certificate, attempt?: OrderAttempt) {
     this.host = host
     this.authority = authority
     this.certificate = certificate
@@ -47,7 +47,7 @@ export class HostState {
   }
 
   /** The last attempt. Undefined if it was about another certificate or authority. */
-  get attempt(): Attempt | undefined {
+  get attempt(): OrderAttempt | undefined {
     return this.#isCurrent(this.#attempt) ? this.#attempt : undefined
   }
 
@@ -98,7 +98,7 @@ export class HostState {
   }
 
   /** @param by the name of this balancer */
-  beginAttempt(by: string, nowMs: number): Attempt {
+  beginAttempt(by: string, nowMs: number): OrderAttempt {
     const { count = 0, order } = this.attempt ?? {}
     this.#isRetryRequested = false
     this.#attempt = {
@@ -113,7 +113,7 @@ export class HostState {
     return this.#attempt
   }
 
-  recordFailure(attempt: Attempt, { problem, retryAfterMs }: OrderError, nowMs: number): void {
+  recordFailure(attempt: OrderAttempt, { problem, retryAfterMs }: OrderError, nowMs: number): void {
     const order = problem.code === 'acme-bad-answer' ? undefined : attempt.order
     this.#attempt = { ...attempt, order, problem, retryAfterMs, atMs: nowMs }
   }
@@ -150,7 +150,7 @@ export class HostState {
       : problem && { ...problem, ip, by }
   }
 
-  #pauseAfter({ count, problem, hadFailedSelfCheck }: Attempt): number {
+  #pauseAfter({ count, problem, hadFailedSelfCheck }: OrderAttempt): number {
     const pauseMs = PAUSES_MS[Math.min(count, PAUSES_MS.length) - 1] ?? 0
     const isChallenge = isFailedChallenge(problem)
     if (isChallenge && this.#selfCheckFailsSinceMs !== undefined)
@@ -162,7 +162,7 @@ export class HostState {
       : pauseMs
   }
 
-  #isCurrent(attempt: Attempt | undefined): attempt is Attempt {
+  #isCurrent(attempt: OrderAttempt | undefined): attempt is OrderAttempt {
     return attempt?.authority === this.authority && attempt.replaces === this.certificate?.fingerprint
   }
 }
@@ -172,7 +172,7 @@ function isFailedChallenge(problem: OrderProblem | undefined): boolean {
 }
 
 /** Grows with each attempt, and with its three steps: begun, ordered, failed. */
-function progressOf(attempt: Attempt | undefined): number {
+function progressOf(attempt: OrderAttempt | undefined): number {
   if (attempt === undefined) return 0
   if (attempt.problem !== undefined) return 3 * attempt.count + 2
   return 3 * attempt.count + (attempt.order === undefined ? 0 : 1)

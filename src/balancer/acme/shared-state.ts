@@ -24,7 +24,7 @@ export const attemptSchema = z.object({
   /** The pause that the authority has demanded (`Retry-After`). */
   retryAfterMs: z.number().min(0).optional(),
 })
-export type Attempt = z.output<typeof attemptSchema>
+export type OrderAttempt = z.output<typeof attemptSchema>
 
 const sharedHostSchema = z.object({
   host: z.string(),
@@ -47,4 +47,4 @@ export const sharedStateSchema = z.object({
   ordering: z.string().optional(),
   hosts: z.array(sharedHostSchema).max(1_000),
 })
-export type SharedState = z.output<typeof sharedStateSchema>
+export type AcmeState = z.output<typeof sharedStateSchema>

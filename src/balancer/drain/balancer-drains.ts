@@ -27,7 +27,7 @@ import type { SharedState } from '../../cluster/state/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
 import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
 import { type AddressesForDrains, addressUseOf, findMoveRefusal } from './held-addresses.ts'
-import { type BalancerForDrains, PoolAnswers, type PoolServer } from './pool-answers.ts'
+import { type BalancerForDrains, PoolAnswers, type NamedServerStatus } from './pool-answers.ts'
 import {
   LEAVE_CALL,
   POOL_CALL,
@@ -82,7 +82,7 @@ export class BalancerDrains {
     this.#deps = deps
     this.#drains = new Drains(deps)
     this.#expiry = new DrainExpiry(this.#drains, deps)
-    const isAvailable = (server: PoolServer) => this.#isAvailable(server)
+    const isAvailable = (server: NamedServerStatus) => this.#isAvailable(server)
     this.#poolAnswers = new PoolAnswers(balancer, isAvailable, deps)
   }
 
@@ -246,7 +246,7 @@ export class BalancerDrains {
     withTunnels,
     ...address
   }: ServiceDrainRequest): Promise<ServiceDrainAnswer> {
-    const matches = ({ ip, port }: PoolServer) => ip === address.ip && port === address.port
+    const matches = ({ ip, port }: NamedServerStatus) => ip === address.ip && port === address.port
     const servers = this.#poolServers().filter(matches)
     // `matches` ignores the state, because the service may already be draining.
     const poolBelowMinimum = this.#findPoolBelowMinimum(matches)
@@ -270,7 +270,7 @@ export class BalancerDrains {
   /** Sums up how HAProxy uses these addresses and their servers. */
   async #serverUse(
     addresses: readonly string[],
-    servers: readonly PoolServer[],
+    servers: readonly NamedServerStatus[],
     {
       phase,
       withAges,
@@ -289,7 +289,7 @@ export class BalancerDrains {
     // Clients of a sticky pool may still use their server in phase `drain`, but not in `out`.
     const allowsStickyClients = phase === 'drain'
     const allowedStates = allowsStickyClients ? ['drain', 'maint'] : ['maint']
-    const servesStickyClients = (server: PoolServer) => {
+    const servesStickyClients = (server: NamedServerStatus) => {
       const { isReachable, quietMs } = byAddress.get(formatAddress(server)) ?? {}
       const isInUse = isReachable === true && quietMs !== undefined && quietMs < STICKY_CLIENTS_MS
       return isInUse && this.#balancer.isSticky(server.pool)
@@ -316,17 +316,19 @@ export class BalancerDrains {
     return { ...request, ip: own?.ip ?? ip }
   }
 
-  #poolServers(): PoolServer[] {
+  #poolServers(): NamedServerStatus[] {
     const { pools } = this.#balancer.status()
     return pools.flatMap(({ name, servers }) => servers.map(server => ({ ...server, pool: name })))
   }
 
   /** True if the server counts for `min_servers`. It stops counting as soon as its drain is stored, so that the next drain cannot leave too few servers. */
-  #isAvailable(server: PoolServer): boolean {
+  #isAvailable(server: NamedServerStatus): boolean {
     return server.state === 'ready' && this.#effectiveDrainOf(server) === undefined
   }
 
-  #findPoolBelowMinimum(wouldBeDrained: (server: PoolServer) => boolean): ServerCounts | undefined {
+  #findPoolBelowMinimum(
+    wouldBeDrained: (server: NamedServerStatus) => boolean,
+  ): ServerCounts | undefined {
     for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
       const min = this.#balancer.minServers(pool)
       const drained = servers.filter(wouldBeDrained).length
@@ -381,13 +383,13 @@ export class BalancerDrains {
     return suspended.size !== before.size || [...suspended].some(pool => !before.has(pool))
   }
 
-  #shouldSuspendDrains(pool: string, servers: readonly PoolServer[]): boolean {
+  #shouldSuspendDrains(pool: string, servers: readonly NamedServerStatus[]): boolean {
     const drains = this.active().filter(drain =>
       servers.some(
         server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
       ),
     )
-    const isDrained = (server: PoolServer) => drains.some(drain => appliesTo(drain, server))
+    const isDrained = (server: NamedServerStatus) => drains.some(drain => appliesTo(drain, server))
     const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
     const isForced = drains.some(({ forced }) => forced)
     const needsServer = this.#balancer.minServers(pool) > 0

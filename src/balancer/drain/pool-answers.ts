@@ -34,7 +34,7 @@ export interface BalancerForDrains {
   updateServers(): void
 }
 
-export type PoolServer = ServerStatus & NamedServer
+export type NamedServerStatus = ServerStatus & NamedServer
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
 /** The shortest time that a pool's last server gets for its open requests, even if the pool's requests do not wait. */
@@ -43,7 +43,7 @@ const GRACE_PERIOD_MS_MIN = 1_000
 /** Answers services that ask about their place in a pool of this balancer. */
 export class PoolAnswers {
   readonly #balancer: BalancerForDrains
-  readonly #isAvailable: (server: PoolServer) => boolean
+  readonly #isAvailable: (server: NamedServerStatus) => boolean
   readonly #deps: { readonly clock: Clock; readonly serf: GossipBackend }
   readonly #budget = new DisruptionBudget()
   #isStopping = false
@@ -51,7 +51,7 @@ export class PoolAnswers {
   /** @param isAvailable false for a server that gets no new clients, or will not soon */
   constructor(
     balancer: BalancerForDrains,
-    isAvailable: (server: PoolServer) => boolean,
+    isAvailable: (server: NamedServerStatus) => boolean,
     deps: { readonly clock: Clock; readonly serf: GossipBackend },
   ) {
     this.#balancer = balancer
@@ -87,14 +87,14 @@ export class PoolAnswers {
     }
   }
 
-  async #lastServerUse(server: PoolServer, holdMs: number): Promise<LastServerUse> {
+  async #lastServerUse(server: NamedServerStatus, holdMs: number): Promise<LastServerUse> {
     const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
     const gracePeriodMs = Math.max(GRACE_PERIOD_MS_MIN, Math.floor(holdMs / 2))
     const { sessions: open = 0, agesMs = [] } = requests ?? {}
     return { gracePeriodMs, open, long: agesMs.filter(ageMs => ageMs >= gracePeriodMs).length }
   }
 
-  #askBudget(server: PoolServer, others: readonly PoolServer[]): string | undefined {
+  #askBudget(server: NamedServerStatus, others: readonly NamedServerStatus[]): string | undefined {
     const { pool } = server
     const present = others.filter(other => other.liveness === 'alive' || this.#isAvailable(other))
     // These members run a service of the pool that is not ready.

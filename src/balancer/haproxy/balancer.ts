@@ -19,10 +19,10 @@ import {
   type WantedServer,
 } from '../pool/index.ts'
 import { isNotRunning } from './apply/file-repair.ts'
-import type { TrafficSample } from './apply/connection-limits.ts'
+import type { ConnectionSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { Order, Preview, Reconciler } from './apply/reconciler.ts'
-import type { Author, Cause, Receipt } from './apply/receipts.ts'
+import type { Author, PassCause, Receipt } from './apply/receipts.ts'
 import type { BackendTotals } from './drivers/running-totals.ts'
 import type { HaproxyProcess } from './drivers/supervised-process.ts'
 import { loadTemplate } from './load-template.ts'
@@ -40,7 +40,7 @@ interface ServerListOptions {
   /** Maps a pool to the requests that a replica of its service works on at once. */
   readonly concurrencies?: ReadonlyMap<string, number>
   /** Why the list may have changed, for the receipt. */
-  readonly causes?: readonly Cause[]
+  readonly causes?: readonly PassCause[]
 }
 
 export interface BalancerDeps {
@@ -95,7 +95,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Judges the servers by their traffic, and adapts their connection limits. Call it with each sample. */
-  addSample(sample: TrafficSample): void {
+  addSample(sample: ConnectionSample): void {
     if (this.#parts.reconciler.sample(sample)) this.wake()
   }
 

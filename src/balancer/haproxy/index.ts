@@ -42,7 +42,7 @@ export type {
   ServerStatistics,
 } from './runtime/statistics.ts'
 export type { Order, Preview } from './apply/reconciler.ts'
-export type { Cause, Receipt } from './apply/receipts.ts'
+export type { PassCause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 export { linkTables, type TableLink } from './drivers/table-link.ts'
 export { isLuaNoise } from './file/lua.ts'

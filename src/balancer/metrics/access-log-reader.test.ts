@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { AccessRecord } from '../haproxy/index.ts'
-import { ACCESS_LOG, type LogPage, type LogQuery } from '../../host/logs/index.ts'
+import { ACCESS_LOG, type ServiceLogPage, type LogQuery } from '../../host/logs/index.ts'
 import { AccessLogReader } from './access-log-reader.ts'
 
 const LINE_BYTES = 128
@@ -9,7 +9,7 @@ const LINE_BYTES = 128
 function readSecond(hasFailures: boolean) {
   let end = 0
   let [readLines, parsedLines] = [0, 0]
-  const readLogs = ({ after }: LogQuery): LogPage => {
+  const readLogs = ({ after }: LogQuery): ServiceLogPage => {
     const first = Math.floor((after?.get(ACCESS_LOG) ?? end) / LINE_BYTES)
     const count = Math.min(2_000, end / LINE_BYTES - first)
     const textAt = (index: number) => `1 10.0.0.9 GET ${index % 4 === 0 ? 502 : 200} 3 -- web`

@@ -4,7 +4,7 @@ import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 
 /** Failed requests of one pool that are alike. */
-export interface Failure {
+export interface RequestFailure {
   readonly code: FailureCode
   /** Undefined if the client has got none. */
   readonly status?: number | undefined
@@ -51,7 +51,7 @@ export const shown = z
   .refine(text => text.length <= PATH_LENGTH_MAX && text.search(ODD_CHARACTERS) < 0)
 
 /** Writes a failure as a list of its values, which is a third as long as an object. */
-export function failureJson({ code, status, method, path, server, count, lastMs }: Failure) {
+export function failureJson({ code, status, method, path, server, count, lastMs }: RequestFailure) {
   return [
     code,
     status ?? null,
@@ -75,7 +75,7 @@ export const FailureJson = z
     whole,
   ])
   .transform(
-    ([code, status, method, path, server, count, lastMs]): Failure => ({
+    ([code, status, method, path, server, count, lastMs]): RequestFailure => ({
       code,
       status: status ?? undefined,
       method,
@@ -100,7 +100,7 @@ export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
  * @param count the number of requests for which this one stands
  * @returns undefined if the request has not failed
  */
-export function failureOf(request: AccessRecord, count = 1): Failure | undefined {
+export function failureOf(request: AccessRecord, count = 1): RequestFailure | undefined {
   const code = codeOf(request)
   if (code === undefined) return undefined
   const { status, server, atMs } = request
@@ -115,7 +115,7 @@ export function failureOf(request: AccessRecord, count = 1): Failure | undefined
 }
 
 /** Returns the method and the path without the parts that may be secret. */
-export function shownRequest({ method, path }: AccessRecord): Pick<Failure, 'method' | 'path'> {
+export function shownRequest({ method, path }: AccessRecord): Pick<RequestFailure, 'method' | 'path'> {
   return { method: METHODS.includes(method) ? method : ANY, path: shownPath(path) }
 }
 
@@ -123,7 +123,7 @@ export function shownRequest({ method, path }: AccessRecord): Pick<Failure, 'met
  * Adds up failures that are alike, the most frequent first. Beyond `countMax` of them, the rare ones lose
  * their paths. So a flood of paths hides no status and no server.
  */
-export function mergeFailures(failures: readonly Failure[], countMax: number): Failure[] {
+export function mergeFailures(failures: readonly RequestFailure[], countMax: number): RequestFailure[] {
   const merged = addAlike(failures)
   if (merged.length <= countMax) return merged
   const named = merged.filter(({ path }) => path !== ANY).slice(0, Math.floor(countMax * 0.75))
@@ -134,8 +134,8 @@ export function mergeFailures(failures: readonly Failure[], countMax: number): F
   return addAlike([...named, ...addAlike(rare).slice(0, countMax - named.length)])
 }
 
-function addAlike(failures: readonly Failure[]): Failure[] {
-  const alike = new Map<string, Failure>()
+function addAlike(failures: readonly RequestFailure[]): RequestFailure[] {
+  const alike = new Map<string, RequestFailure>()
   for (const failure of failures) {
     const key = `${failure.code} ${failure.status} ${failure.method} ${failure.path} ${failure.server}`
     const { count = 0, lastMs = 0 } = alike.get(key) ?? {}

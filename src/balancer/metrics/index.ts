@@ -5,7 +5,7 @@
  */
 export { AccessLogReader } from './access-log-reader.ts'
 export {
-  type Failure,
+  type RequestFailure,
   FailureJson,
   failureJson,
   isAbandoned,

@@ -1,6 +1,6 @@
 import { sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, NotableVisitors } from '../haproxy/index.ts'
-import type { Failure } from './failures.ts'
+import type { RequestFailure } from './failures.ts'
 
 /** The traffic of this balancer since the last sample. Counts are never negative, also after a reload. */
 export interface Sample {
@@ -43,7 +43,7 @@ export interface PoolSample {
   /** The part of `failed` whose clients have given up. */
   readonly abandoned: number
   /** Status, path and server of failed requests, the most frequent first. They can come a sample late. */
-  readonly failures: readonly Failure[]
+  readonly failures: readonly RequestFailure[]
   /** Requests and tunnels that are open now, also requests that wait. */
   readonly open: number
   /** The same in workers from before a reload. It can be some seconds old. */
@@ -147,7 +147,7 @@ export interface TimedAnswer {
   readonly ms: number
   readonly bucket: number
   /** The method and the path. Only for a slow answer. */
-  readonly slow?: Pick<Failure, 'method' | 'path'> | undefined
+  readonly slow?: Pick<RequestFailure, 'method' | 'path'> | undefined
   readonly weight: number
 }
 

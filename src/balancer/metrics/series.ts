@@ -1,6 +1,6 @@
 import type { TrafficMetrics } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
-import type { Failure } from './failures.ts'
+import type { RequestFailure } from './failures.ts'
 import { addTo, type Histogram } from './histogram.ts'
 import type { TimedAnswer } from './sample.ts'
 
@@ -35,7 +35,7 @@ export class Series {
   /** The answer times since the series began. */
   readonly times: Histogram = new Map()
   /** The failed requests since the series began, by status and code. */
-  readonly failures = new Map<string, Pick<Failure, 'status' | 'code' | 'count'>>()
+  readonly failures = new Map<string, Pick<RequestFailure, 'status' | 'code' | 'count'>>()
   /** The oldest is first, in both lists. */
   #counts: readonly { atMs: number; count: number; failed: number }[] = []
   #answers: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
@@ -62,7 +62,7 @@ export class Series {
     this.#answers = recentOf([...this.#answers, ...added], RECENT_ANSWERS_MIN, atMs)
   }
 
-  addFailures(failures: readonly Failure[]): void {
+  addFailures(failures: readonly RequestFailure[]): void {
     for (const { status, code, count } of failures) {
       const key = `${status} ${code}`
       const known = this.failures.get(key)

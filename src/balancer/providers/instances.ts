@@ -3,14 +3,17 @@ import type * as z from 'zod'
 import { quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
-export interface Instance extends Entry {
+export interface RegistryInstance extends Entry {
   /** No other instance of the service has it. */
   readonly id: string
   readonly tags: readonly string[]
 }
 
 /** Reads each item alone, so that an odd one takes no other with it. */
-export function readInstances<T extends Instance>(items: readonly unknown[], schema: z.ZodType<T>) {
+export function readInstances<T extends RegistryInstance>(
+  items: readonly unknown[],
+  schema: z.ZodType<T>,
+) {
   const all: T[] = []
   const refused: string[] = []
   for (const [index, item] of items.entries()) {
@@ -24,12 +27,18 @@ export function readInstances<T extends Instance>(items: readonly unknown[], sch
   return { all, refused }
 }
 
-export function hasTags({ tags }: Pick<Instance, 'tags'>, wanted: readonly string[] = []): boolean {
+export function hasTags(
+  { tags }: Pick<RegistryInstance, 'tags'>,
+  wanted: readonly string[] = [],
+): boolean {
   return wanted.every(tag => tags.includes(tag))
 }
 
 /** Returns the instances of `before` that `now` lacks. */
-export function without<T extends Instance>(before: readonly T[], now: readonly Instance[]): T[] {
+export function without<T extends RegistryInstance>(
+  before: readonly T[],
+  now: readonly RegistryInstance[],
+): T[] {
   const ids = new Set(now.map(({ id }) => id))
   return before.filter(({ id }) => !ids.has(id))
 }

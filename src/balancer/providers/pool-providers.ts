@@ -11,7 +11,7 @@ import {
   Scope,
   StateFile,
 } from '../../base/tools/index.ts'
-import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
 import { type PoolLists, refusalOf, type WantedServer } from '../pool/index.ts'
 import type { From } from '../pool/schema.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
@@ -89,7 +89,7 @@ const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 export class PoolProviders implements AsyncDisposable {
   readonly #deps: PoolProvidersDeps
   readonly #file: StateFile<{ servers: readonly WantedServer[]; origins: readonly string[] }>
-  readonly #changes: Listeners<readonly Cause[]>
+  readonly #changes: Listeners<readonly PassCause[]>
   /** Their providers may still be starting. */
   #wishes: readonly Wish[] = []
   #running: readonly Running[] = []
@@ -142,7 +142,7 @@ export class PoolProviders implements AsyncDisposable {
     await Promise.all(gone.map(({ scope }) => scope[Symbol.asyncDispose]()))
   }
 
-  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     return this.#changes.add(listener)
   }
 
@@ -210,7 +210,7 @@ export class PoolProviders implements AsyncDisposable {
     )
     const last = { servers: lastServers }
     const running: Running = { wish, provider, scope, last, hasAnswered: false, unknown: undefined }
-    const onChange = (causes: readonly Cause[]) => {
+    const onChange = (causes: readonly PassCause[]) => {
       if (!this.#running.includes(running)) return // `configure` takes its listing later
       this.#takeListing(running)
       if (running.unknown === undefined) this.#save()

@@ -1,7 +1,7 @@
 /** The interface between a balancer and the places where it finds servers. docs/providers.md says how to add one. */
 import type { Deps, Scope } from '../../base/tools/index.ts'
 import type { ProviderSettings } from './schema.ts'
-import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
 import type { MemberStates, NamedServer, Source, WantedServer } from '../pool/index.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
@@ -16,7 +16,7 @@ export interface Provider {
   /** Returns what the provider knows now. Does not wait, and never throws. */
   list(): Listing
   /** Reports that `list` may have changed. @returns a function that ends the reports */
-  onChange(listener: (causes: readonly Cause[]) => void): () => void
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void
 
   /** Problems that a `Listing` cannot tell. */
   alerts?(): readonly ProviderAlert[]

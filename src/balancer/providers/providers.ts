@@ -1,6 +1,6 @@
 import type { ReportProvider } from '../../cluster/api/index.ts'
 import { formatAddress, type Scope } from '../../base/tools/index.ts'
-import type { BalancerSettings, Cause } from '../haproxy/index.ts'
+import type { BalancerSettings, PassCause } from '../haproxy/index.ts'
 import { type NamedServer, type PoolLists, serverKey, type WantedServer } from '../pool/index.ts'
 import { PoolProviders, type PoolProvidersDeps } from './pool-providers.ts'
 import type { Provider, RingState } from './provider.ts'
@@ -58,7 +58,7 @@ export class Providers {
   }
 
   /** Reports that `list` may have changed. @returns a function that ends the reports */
-  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     const stops = [...this.#ofRing, this.#ofPools].map(provider => provider.onChange(listener))
     return () => {
       for (const stop of stops) stop()

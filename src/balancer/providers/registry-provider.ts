@@ -8,7 +8,7 @@ import {
   sleep,
   TickTimer,
 } from '../../base/tools/index.ts'
-import type { Cause } from '../haproxy/index.ts'
+import type { PassCause } from '../haproxy/index.ts'
 import type { NamedServer } from '../pool/index.ts'
 import { HostAddresses } from './drivers/host-addresses.ts'
 import { ENTRIES_MAX, hostNamesIn, toServers } from './entries.ts'
@@ -48,7 +48,7 @@ class RegistryProvider implements Provider {
   readonly #context: PoolContext
   readonly #addresses: HostAddresses
   readonly #losses: Losses
-  readonly #changes: Listeners<readonly Cause[]>
+  readonly #changes: Listeners<readonly PassCause[]>
   readonly #review: TickTimer
   readonly #firstLook = deferred()
   #listing: Listing = { unknown: 'it has not answered yet' }
@@ -76,7 +76,7 @@ class RegistryProvider implements Provider {
     return this.#listing
   }
 
-  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     return this.#changes.add(listener)
   }
 

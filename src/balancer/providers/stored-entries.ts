@@ -5,7 +5,7 @@ import { parseHostPort, quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
 /** No sentence quotes a value, because a wrong prefix can lead to secrets. */
-export type Reading =
+export type ParsedEntry =
   | { readonly entry: Entry; readonly ignored: readonly string[] }
   | { readonly refused: string }
 
@@ -48,13 +48,13 @@ const DESCRIPTIONS = new Set(
  * @param name the name of the node, or the key without the prefix
  * @param usesTls whether the pool has `server_tls`
  */
-export function readStored(name: string, value: Buffer, usesTls: boolean): Reading {
+export function readStored(name: string, value: Buffer, usesTls: boolean): ParsedEntry {
   const document = documentIn(value)
   const found = typeof document === 'string' ? document : toEntry(name, document, usesTls)
   return typeof found === 'string' ? { refused: `${quoteLine(name) ?? 'an entry'} ${found}` } : found
 }
 
-export function joinReadings(readings: Iterable<Reading>, whyEmpty: string): Entries {
+export function joinReadings(readings: Iterable<ParsedEntry>, whyEmpty: string): Entries {
   const entries: Entry[] = []
   const refused: string[] = []
   const ignored = new Set<string>()
@@ -95,7 +95,7 @@ function documentIn(value: Buffer): object | string {
   }
 }
 
-function toEntry(name: string, document: object, usesTls: boolean): Reading | string {
+function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry | string {
   const parsed = Fields.safeParse(document)
   if (!parsed.success) return `has an invalid field "${String(parsed.error.issues[0]?.path[0])}"`
   const fields = parsed.data

@@ -14,7 +14,7 @@ export {
   TEXT_CHARS_MAX,
 } from './labeled-container.ts'
 export { printable, readContainer } from './labels/read-container.ts'
-export { type LabeledServer, problemTexts, type Reading, refused } from './labels/reading.ts'
+export { type LabeledServer, problemTexts, type ParsedLabels, refused } from './labels/reading.ts'
 export { routeGroupsOf } from './labels/route-groups.ts'
 export { withPriorities } from './labels/traefik-priority.ts'
 export { RouteClaims, SavedRoutes } from './route-claims.ts'

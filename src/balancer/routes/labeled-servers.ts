@@ -22,7 +22,7 @@ export interface LabeledServerStatus {
 }
 
 /** A balancer's decisions about label routes and their servers. */
-export interface Decided {
+export interface RouteDecisions {
   readonly admission: Admission
   /** The servers that it does not take. */
   readonly refusedServers: readonly AdmissionRefusal[]
@@ -39,7 +39,7 @@ export interface MemberContainers {
 /** Returns at least one server for each container. @param decided undefined on a host without a balancer */
 export function labeledServers(
   { member, isAlive, containers }: MemberContainers,
-  decided?: Decided,
+  decided?: RouteDecisions,
 ): LabeledServerStatus[] {
   const unlisted = new Map(
     decided?.admission.refusals.flatMap(refusal =>
@@ -60,7 +60,7 @@ function judge(
   container: ReportContainer,
   labeled: LabeledPort,
   isAlive: boolean,
-  decided: Decided,
+  decided: RouteDecisions,
   unlisted: ReadonlyMap<string, string>,
 ): LabeledServerStatus[] {
   const { admission, refusedServers } = decided

@@ -1,5 +1,5 @@
 /** Finds out which balancers are active for one address, from reports that come late or not at all. Pure. */
-import type { AddressReport, Offer, Other } from './report.ts'
+import type { VipReport, Offer, Other } from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
 /** A balancer's word that it is active. */
@@ -65,7 +65,7 @@ export class ActiveBalancers {
   }
 
   /** Returns the last time with several active balancers, for ten minutes. */
-  conflict(nowMs: number): AddressReport['conflict'] {
+  conflict(nowMs: number): VipReport['conflict'] {
     if (this.#conflict === undefined || nowMs - this.#conflict.atMs > CONFLICT_SHOWN_MS)
       return undefined
     const agoMs = this.#names.length > 1 ? 0 : Math.max(1, Math.round(nowMs - this.#conflict.atMs))

@@ -22,7 +22,7 @@ import {
   yieldingPriority,
 } from './priority.ts'
 import {
-  type AddressReport,
+  type VipReport,
   bestFirst,
   isCandidate,
   type Offer,
@@ -35,10 +35,10 @@ import {
   type MoveRefusal,
   type MoveRequest,
   type MoveTarget,
-  type Role,
+  type VipRole,
 } from './status.ts'
 import { targetOf } from './successor.ts'
-import type { View, Wanted } from './view.ts'
+import type { ElectionView, WantedVip } from './view.ts'
 import { VrrpPeers } from './vrrp-peers.ts'
 
 /** The part of the state that the next agent on this host needs. */
@@ -105,7 +105,7 @@ export class Election {
   #taking: Taking | undefined
   #isDeaf = false
   /** The input and the output of the last pass. */
-  #last: { readonly view: View; readonly wanted: Wanted } | undefined
+  #last: { readonly view: ElectionView; readonly wanted: WantedVip } | undefined
 
   constructor(ip: string, saved: Memory | undefined, nowMs: number) {
     this.ip = ip
@@ -163,7 +163,7 @@ export class Election {
     return target
   }
 
-  decide(view: View, nowMs: number): Wanted {
+  decide(view: ElectionView, nowMs: number): WantedVip {
     const { memory } = this
     memory.isVerified ||= isOurs(view)
     this.#peers.learn(view.others, nowMs)
@@ -186,7 +186,7 @@ export class Election {
     return wanted
   }
 
-  report(nowMs: number): AddressReport {
+  report(nowMs: number): VipReport {
     const { isDraining, active } = this.memory
     const { view, wanted } = this.#last ?? {}
     const connections = isDraining ? this.#countAfterLoss(view, 0) : 0
@@ -210,7 +210,7 @@ export class Election {
   }
 
   /** Notices that keepalived has added or removed the address. */
-  #followAddress(view: View, nowMs: number): void {
+  #followAddress(view: ElectionView, nowMs: number): void {
     const { memory } = this
     const isActive = memory.isVerified && view.hasAddress && view.vrrp !== undefined
     if (isActive === this.isActive) return
@@ -221,7 +221,7 @@ export class Election {
     this.#handover.end()
   }
 
-  #becomeActive({ self, others }: View, nowMs: number): void {
+  #becomeActive({ self, others }: ElectionView, nowMs: number): void {
     const taking = this.#taking
     const former = others.find(({ node }) => node === (taking?.from ?? this.active.last))
     const cause = taking?.offer.cause ?? (this.active.last === undefined ? 'start' : 'failover')
@@ -237,7 +237,7 @@ export class Election {
     this.#taking = undefined
   }
 
-  #claims({ self, others, gossipClaims, vrrp }: View, nowMs: number): Claim[] {
+  #claims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): Claim[] {
     const claimOf = ({ node, active, heardAtMs, offer }: Other) =>
       active === undefined
         ? []
@@ -257,7 +257,7 @@ export class Election {
       .flatMap(claimOf)
   }
 
-  #stayActive(active: NonNullable<Memory['active']>, view: View, nowMs: number): void {
+  #stayActive(active: NonNullable<Memory['active']>, view: ElectionView, nowMs: number): void {
     const { self, others } = view
     const former = others.find(({ node }) => node === active.former?.node)
     if (former?.role !== 'active' && former?.isDraining !== true) active.former = undefined
@@ -272,7 +272,7 @@ export class Election {
     this.#handover.decide(view, this.#drainingFormer(view), active.chosenAs !== undefined, nowMs)
   }
 
-  #standBy(view: View, nowMs: number): void {
+  #standBy(view: ElectionView, nowMs: number): void {
     const active = view.others.find(({ isFresh, role }) => isFresh && role === 'active')
     this.#followOffer(view, nowMs)
     this.#followDrain(view, active)
@@ -280,7 +280,7 @@ export class Election {
     this.#listen(view, active, nowMs)
   }
 
-  #followOffer({ self, others, isLeaving }: View, nowMs: number): void {
+  #followOffer({ self, others, isLeaving }: ElectionView, nowMs: number): void {
     const { node: from, offer } =
       others.find(other => other.isFresh && other.offer?.to === self.node) ?? {}
     if (from !== undefined && offer !== undefined && this.memory.isVerified && !isLeaving)
@@ -288,7 +288,7 @@ export class Election {
     if (nowMs - (this.#taking?.seenAtMs ?? nowMs) > TAKING_LINGER_MS) this.#taking = undefined
   }
 
-  #followDrain(view: View, active: Other | undefined): void {
+  #followDrain(view: ElectionView, active: Other | undefined): void {
     const open = canDrain(view.self) ? this.#countAfterLoss(view, DRAIN_MS_MIN) : 0
     // When another balancer gets the forwarded packets, the connections here are broken.
     const getsPackets = (active?.forwardsTo ?? view.self.node) === view.self.node
@@ -296,13 +296,13 @@ export class Election {
   }
 
   /** Returns the number of connections, if they were counted at least `afterMs` after the loss of the address. */
-  #countAfterLoss(view: View | undefined, afterMs: number): number | undefined {
+  #countAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
     return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
   }
 
   /** After a freeze or a cut, a balancer learns only from a later report that another one was active, too. */
-  #lookForOverlap({ self }: View, other: Other | undefined, nowMs: number): void {
+  #lookForOverlap({ self }: ElectionView, other: Other | undefined, nowMs: number): void {
     const loss = this.#loss
     if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
       return
@@ -312,7 +312,7 @@ export class Election {
   }
 
   /** A listener becomes a backup when it hears VRRP, when the address is vacant, or in a planned move. */
-  #listen(view: View, active: Other | undefined, nowMs: number): void {
+  #listen(view: ElectionView, active: Other | undefined, nowMs: number): void {
     const { memory } = this
     const { self, others, vrrp } = view
     // Without packets, keepalived would have become the master by now.
@@ -330,7 +330,7 @@ export class Election {
   }
 
   /** True when step 2 is done. */
-  #mayTake({ forwarding, learningFrom }: View): boolean {
+  #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
     const taking = this.#taking
     if (taking === undefined || forwarding?.to !== taking.from) return false
     if (learningFrom.includes(taking.from) && taking.seenAtMs - taking.sinceMs < LEARNING_MS_MAX)
@@ -338,14 +338,14 @@ export class Election {
     return forwarding.works || taking.offer.isForced
   }
 
-  #priorityOf(view: View, nowMs: number): number {
+  #priorityOf(view: ElectionView, nowMs: number): number {
     const { isVerified, isListening } = this.memory
     if (!isVerified || !view.hasSource || view.self.health === 'down') return FAULT
     if (isListening || view.vrrp?.isArmed !== true) return LISTENING
     return this.isActive ? this.#activePriority(view, nowMs) : this.#backupPriority(view, nowMs)
   }
 
-  #activePriority({ self, others, isStarting }: View, nowMs: number): number {
+  #activePriority({ self, others, isStarting }: ElectionView, nowMs: number): number {
     const isOutOfReach = !isStarting && !others.some(({ isFresh }) => isFresh)
     if (isOutOfReach && (self.health === 'alone' || self.health === 'unresponsive'))
       return yieldingPriority(self.health)
@@ -357,7 +357,7 @@ export class Election {
     return !former.isPlanned && mayBeCutOff ? ACTIVE - 1 : priorityAbove(former.priority)
   }
 
-  #backupPriority(view: View, nowMs: number): number {
+  #backupPriority(view: ElectionView, nowMs: number): number {
     const { self, others, failover } = view
     const active = others.filter(({ isFresh, role }) => isFresh && role === 'active')
     const priorities = active.map(({ priority }) => priority)
@@ -370,7 +370,7 @@ export class Election {
     return Math.min(backupPriority(self, position), ...belowActive)
   }
 
-  #role(): Role {
+  #role(): VipRole {
     if (this.isActive) return 'active'
     const { view, wanted } = this.#last ?? {}
     if (view?.vrrp === undefined || view.vrrp.state === 'FAULT' || wanted?.priority === FAULT)
@@ -380,13 +380,13 @@ export class Election {
   }
 
   /** A listener must hear the active balancer itself, not another listener. */
-  #peersOf({ others }: View): string[] {
+  #peersOf({ others }: ElectionView): string[] {
     const active = others.filter(({ node }) => this.active.names.includes(node))
     if (!this.memory.isListening || active.length === 0) return this.#peers.sources()
     return active.flatMap(({ source }) => source ?? []).sort()
   }
 
-  #forwardTargetOf({ others }: View): Other | undefined {
+  #forwardTargetOf({ others }: ElectionView): Other | undefined {
     const reachable = others.filter(({ isPresent, source }) => isPresent && source !== undefined)
     if (!this.isActive) return reachable.find(({ node }) => node === this.#taking?.from)
     const former = this.memory.active?.former
@@ -397,7 +397,7 @@ export class Election {
   }
 
   /** Returns the balancer whose connections a move to a third one would break. */
-  #drainingFormer(view: View): string | undefined {
+  #drainingFormer(view: ElectionView): string | undefined {
     const node = this.#forwardTargetOf(view)?.node
     const { forwarding } = view
     return forwarding?.to === node && forwarding?.works === false ? undefined : node
@@ -405,7 +405,7 @@ export class Election {
 }
 
 /** True if a balancer has the address, or no machine does. With a hook, no ARP probe can tell. */
-function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: View): boolean {
+function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: ElectionView): boolean {
   if (hasAddress) return false
   const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
   // An early probe would be outdated by the time that this balancer may take the address.

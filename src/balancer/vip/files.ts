@@ -1,12 +1,12 @@
 /** The texts for keepalived and nft. Pure. */
-import { isIpv6, type Place } from './place.ts'
+import { isIpv6, type VipPlace } from './place.ts'
 import { FAULT } from './priority.ts'
 
 /** A forwarded packet gets this TTL. It lets a stray packet go between two balancers only a few times. */
 const FORWARDED_TTL = 4
 
 /** One address in keepalived. */
-export interface Instance extends Place {
+export interface VrrpInstance extends VipPlace {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
@@ -22,7 +22,7 @@ export interface KeepalivedSettings {
   readonly intervalMs: number
   /** A command that fails while HAProxy does not run. Without it, only the agent sees that. */
   readonly haproxyCheck: string | undefined
-  readonly instances: readonly Instance[]
+  readonly instances: readonly VrrpInstance[]
 }
 
 /** Returns the name of an address's instance, its priority file and its nft table. */
@@ -82,7 +82,7 @@ vrrp_script haproxy {
  * a single balancer sends to the shared address, which is itself. Without `unicast_ttl`, IPv6 packets have a hop limit of 64.
  */
 function instanceText(
-  instance: Instance,
+  instance: VrrpInstance,
   { directory, intervalMs, haproxyCheck }: KeepalivedSettings,
 ): string {
   const { ip, routerId, peers } = instance
@@ -146,7 +146,7 @@ export function noTableText(ip: string): string {
  * - While an address moves back, two balancers forward packets to each other. `dup` lowers the TTL, but never checks it.
  * - Both balancers get the news that a packet was too large, because either may have sent it.
  */
-export function tableText(ip: string, via: Place): string {
+export function tableText(ip: string, via: VipPlace): string {
   const [family, type, ttl, tooLarge] = isIpv6(ip)
     ? ['ip6', 'ipv6_addr', 'ip6 hoplimit', 'icmpv6 type packet-too-big']
     : ['ip', 'ipv4_addr', 'ip ttl', 'icmp type destination-unreachable']

@@ -2,7 +2,7 @@
 import type { Offer } from './report.ts'
 import type { MoveCause } from './status.ts'
 import { successorOf } from './successor.ts'
-import type { View } from './view.ts'
+import type { ElectionView } from './view.ts'
 
 /** The time in which a successor must take an offer, besides VRRP's own. */
 const OFFER_MS = 5_000
@@ -26,7 +26,7 @@ export class Handover {
     return this.#leaving !== undefined && nowMs < this.#leaving.urgentAtMs + ANY_SUCCESSOR_MS
   }
 
-  makeOffer(offer: Offer, { failover }: View, nowMs: number): void {
+  makeOffer(offer: Offer, { failover }: ElectionView, nowMs: number): void {
     this.#offer = { offer, untilMs: nowMs + OFFER_MS + 4 * failover.interval }
   }
 
@@ -37,7 +37,7 @@ export class Handover {
   }
 
   /** Starts the time limits of a stop. Call it in each pass, also on a backup, which can still become active. */
-  followStop({ isLeaving, isHurried }: View, nowMs: number): void {
+  followStop({ isLeaving, isHurried }: ElectionView, nowMs: number): void {
     if (!isLeaving) this.#leaving = undefined
     else this.#leaving ??= { sinceMs: nowMs, urgentAtMs: nowMs + GOOD_SUCCESSOR_MS }
     if (this.#leaving !== undefined && isHurried)
@@ -49,7 +49,7 @@ export class Handover {
    * @param former the balancer that still has connections from the last move
    * @param isChosen an operator has chosen this balancer in spite of its present health
    */
-  decide(view: View, former: string | undefined, isChosen: boolean, nowMs: number): void {
+  decide(view: ElectionView, former: string | undefined, isChosen: boolean, nowMs: number): void {
     if (this.#offer !== undefined && nowMs >= this.#offer.untilMs) {
       this.#offer = undefined
       this.#failedOffers++
@@ -71,7 +71,7 @@ export class Handover {
 }
 
 /** Returns undefined if the balancer stays active. A better backup alone is no cause. */
-function causeToLeave(view: View, isChosen: boolean): MoveCause | undefined {
+function causeToLeave(view: ElectionView, isChosen: boolean): MoveCause | undefined {
   const { health } = view.self
   if (health === 'down') return undefined // keepalived gives the address up at once
   if (view.isLeaving) return 'leaving'

@@ -17,7 +17,7 @@ export {
   type MoveRefusal,
   MoveRefusedError,
   type Obstacle,
-  type Role,
+  type VipRole,
   type SharedAddresses,
 } from './status.ts'
-export type { AddressFacts, Wanted } from './view.ts'
+export type { AddressFacts, WantedVip } from './view.ts'

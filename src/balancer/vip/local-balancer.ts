@@ -5,18 +5,18 @@
 import { Election, type Memory } from './election.ts'
 import { type HealthFacts, HealthMeter } from './health.ts'
 import { type BalancerMembers, OtherBalancers } from './other-balancers.ts'
-import { type AddressReport, OTHERS_MAX, type Report, type Standing } from './report.ts'
+import { type VipReport, OTHERS_MAX, type Report, type Standing } from './report.ts'
 import type { AddressProblem, AddressStatus, Participant } from './status.ts'
-import type { AddressFacts, View, Wanted } from './view.ts'
+import type { AddressFacts, ElectionView, WantedVip } from './view.ts'
 
 /** The input of one pass. */
-export interface BalancerFacts {
+export interface VipFacts {
   readonly health: HealthFacts
   readonly members: BalancerMembers
   /** True if this node wants to join a ring, and has found no member yet. */
   readonly isJoining: boolean
-  readonly learningFrom: View['learningFrom']
-  readonly failover: View['failover']
+  readonly learningFrom: ElectionView['learningFrom']
+  readonly failover: ElectionView['failover']
   /** The addresses in the configuration. */
   readonly configured: readonly string[]
   /** The facts about each address that was added. */
@@ -74,11 +74,11 @@ export class LocalBalancer {
   }
 
   /** Makes one pass. An address that is missing in the result is no longer shared, and the host must release it. */
-  decide(facts: BalancerFacts, nowMs: number): Map<string, Wanted> {
+  decide(facts: VipFacts, nowMs: number): Map<string, WantedVip> {
     this.others.follow(facts.members, nowMs)
     this.#followStart(facts, nowMs)
     const canServe = this.#measure(facts, nowMs)
-    const wanted = new Map<string, Wanted>()
+    const wanted = new Map<string, WantedVip>()
     for (const [ip, address] of facts.addresses) {
       const election = this.#elections.get(ip)
       if (election === undefined) continue
@@ -150,7 +150,7 @@ export class LocalBalancer {
     )
   }
 
-  #followStart({ failover, isJoining, members }: BalancerFacts, nowMs: number): void {
+  #followStart({ failover, isJoining, members }: VipFacts, nowMs: number): void {
     const hasHook = failover.hook !== null
     const mayMissSome = isJoining || (hasHook && members.size === 0)
     const hasHeardAll = !mayMissSome && this.others.haveAllAnswered()
@@ -159,7 +159,7 @@ export class LocalBalancer {
   }
 
   /** @returns true if this balancer can serve */
-  #measure(facts: BalancerFacts, nowMs: number): boolean {
+  #measure(facts: VipFacts, nowMs: number): boolean {
     const sharing = this.others.freshReports(nowMs).filter(({ addresses }) => addresses.length > 0)
     const livePoolsElsewhere = Math.max(0, ...sharing.map(({ livePools }) => livePools))
     const { health, livePools, canServe } = this.#meter.measure(
@@ -174,7 +174,7 @@ export class LocalBalancer {
     return canServe
   }
 
-  #viewOf(ip: string, { configured, learningFrom, failover }: BalancerFacts, nowMs: number) {
+  #viewOf(ip: string, { configured, learningFrom, failover }: VipFacts, nowMs: number) {
     const isRemoved = !configured.includes(ip)
     return {
       self: this.#self,
@@ -195,7 +195,7 @@ export class LocalBalancer {
   }
 }
 
-type Reported = Standing & AddressReport & { readonly isFresh: boolean }
+type Reported = Standing & VipReport & { readonly isFresh: boolean }
 
 function toParticipant(balancer: Reported): Participant {
   const { node: name, role, health, isFresh, isDraining, connections, oldestMs, obstacle } = balancer

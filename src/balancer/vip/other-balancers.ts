@@ -1,6 +1,6 @@
 /** Keeps what the other balancers have said: their reports, and their claims by gossip. Pure. */
 import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.ts'
-import type { View } from './view.ts'
+import type { ElectionView } from './view.ts'
 
 /** Maps the other members that call themselves balancers to their state. Any member can call itself so. */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
@@ -57,7 +57,7 @@ export class OtherBalancers {
     if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
   }
 
-  gossipClaimsFor(ip: string): View['gossipClaims'] {
+  gossipClaimsFor(ip: string): ElectionView['gossipClaims'] {
     return [...this.#gossipClaims].flatMap(([node, { ips, atMs }]) =>
       ips.includes(ip) ? { node, heardAtMs: atMs } : [],
     )

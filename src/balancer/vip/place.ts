@@ -9,7 +9,7 @@ export interface HostAddress {
   readonly prefixLength: number
 }
 
-export interface Place {
+export interface VipPlace {
   readonly interface: string
   /** This host's own address there. VRRP's packets, and those of old connections, go to it. */
   readonly source: string
@@ -28,8 +28,8 @@ export function placeOf(
   ip: string,
   own: readonly HostAddress[],
   { interface: chosen, hook }: AddressSettings['failover'],
-  options: { readonly ringIp: string; readonly former: Place | undefined },
-): Place | undefined {
+  options: { readonly ringIp: string; readonly former: VipPlace | undefined },
+): VipPlace | undefined {
   const ringInterface = own.find(address => address.ip === options.ringIp)?.interface
   const usable = own.filter(
     address => isIpv6(address.ip) === isIpv6(ip) && (chosen === null || address.interface === chosen),

@@ -46,7 +46,7 @@ const addressReport = z.object({
   /** The last time with several active balancers. */
   conflict: z.object({ active: z.array(name).max(OTHERS_MAX + 1), agoMs: number }).optional(),
 })
-export type AddressReport = z.output<typeof addressReport>
+export type VipReport = z.output<typeof addressReport>
 
 export const report = z.object({
   node: name,
@@ -64,7 +64,7 @@ export type Report = z.output<typeof report>
 export type Standing = Omit<Report, 'version' | 'addresses'>
 
 /** Another balancer's last report, for one address. */
-export interface Other extends Standing, AddressReport {
+export interface Other extends Standing, VipReport {
   readonly heardAtMs: number
   /** True if the balancer has answered in the last second. */
   readonly isFresh: boolean

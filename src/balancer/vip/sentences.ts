@@ -14,7 +14,15 @@ import {
   type Sentences,
   shell,
 } from '../../base/tools/index.ts'
-import type { AddressProblem, Health, HookFailure, Move, MoveRefusal, Obstacle, Role } from './index.ts'
+import type {
+  AddressProblem,
+  Health,
+  HookFailure,
+  Move,
+  MoveRefusal,
+  Obstacle,
+  VipRole,
+} from './index.ts'
 
 /** A move of a shared address, or the reason why it is refused. */
 export type MoveMessage = MoveRefusal | (Move & { readonly code: 'vip-moved' })
@@ -189,7 +197,7 @@ const HEALTH: Readonly<Record<Health, string>> = {
   down: 'its HAProxy does not run',
 }
 
-const ROLES: Readonly<Record<Exclude<Role, 'active'> | 'former active' | 'unknown', string>> = {
+const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unknown', string>> = {
   'former active': 'gives it up',
   unknown: 'may be gone',
   taking: 'takes it over',

@@ -11,7 +11,7 @@ import type { Health } from './health.ts'
  * - `fault`: it cannot hold the address. A problem says why.
  */
 export const ROLES = ['active', 'taking', 'backup', 'listening', 'fault'] as const
-export type Role = (typeof ROLES)[number]
+export type VipRole = (typeof ROLES)[number]
 
 /**
  * The reasons why a planned move would break the open connections.
@@ -36,7 +36,7 @@ export type Obstacle = (typeof OBSTACLES)[number]
 /** One balancer's part in one address, as that balancer has last told it. */
 export interface Participant {
   readonly name: string
-  readonly role: Role
+  readonly role: VipRole
   readonly health: Health
   /** True if its agent has not answered for a second. The other fields may be outdated. */
   readonly isSilent: boolean

@@ -29,7 +29,7 @@ export interface AddressFacts {
 }
 
 /** All that the election knows. */
-export interface View extends AddressFacts {
+export interface ElectionView extends AddressFacts {
   readonly self: Standing
   /** See `MeasuredHealth`. */
   readonly canServe: boolean
@@ -50,7 +50,7 @@ export interface View extends AddressFacts {
 }
 
 /** The things that keepalived and the kernel should do. */
-export interface Wanted {
+export interface WantedVip {
   readonly priority: number
   /** True if keepalived may put the address on the interface. */
   readonly isArmed: boolean

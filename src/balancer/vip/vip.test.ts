@@ -7,7 +7,7 @@ import { ACTIVE } from './priority.ts'
 import { type Other, report, type Standing } from './report.ts'
 import { failover } from './schema.ts'
 import { successorOf, targetOf } from './successor.ts'
-import type { View } from './view.ts'
+import type { ElectionView } from './view.ts'
 
 const IP = '10.0.0.50'
 const READY: Standing = { node: 'lb-1', health: 'ready', livePools: 2 }
@@ -33,7 +33,7 @@ function other(number: number, more: Partial<Other> = {}): Other {
   }
 }
 
-function view(others: readonly Other[], more: Partial<View> = {}): View {
+function view(others: readonly Other[], more: Partial<ElectionView> = {}): ElectionView {
   return {
     self: READY,
     canServe: true,

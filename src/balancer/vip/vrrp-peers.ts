@@ -1,5 +1,5 @@
 /** Remembers the addresses to which keepalived must send VRRP, for one shared address. Pure. */
-import { type AddressReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
+import { type VipReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
 
 export class VrrpPeers {
   /** Maps the source of each balancer to the last time at which any balancer heard its agent. */
@@ -20,7 +20,7 @@ export class VrrpPeers {
     return [...this.#heardAtMs.keys()].sort()
   }
 
-  report(nowMs: number): AddressReport['peers'] {
+  report(nowMs: number): VipReport['peers'] {
     return [...this.#heardAtMs]
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([source, atMs]) => ({ source, silentMs: Math.max(0, Math.ceil(nowMs - atMs)) }))

@@ -1,6 +1,6 @@
 /** Compares what keepalived says about one address with what the interface shows. Pure. */
 import { FAULT } from './priority.ts'
-import type { AddressFacts, Wanted } from './view.ts'
+import type { AddressFacts, WantedVip } from './view.ts'
 
 /** keepalived is replaced if the interface differs this long from what keepalived says. */
 const MISMATCH_MS_MAX = 3_000
@@ -19,7 +19,12 @@ export class Watchdog {
    * @param isWatched false while the address is not Muster's to change, or has no interface
    * @returns true if the address must be removed from the interface
    */
-  look({ vrrp, hasAddress }: AddressFacts, wanted: Wanted, isWatched: boolean, nowMs: number): boolean {
+  look(
+    { vrrp, hasAddress }: AddressFacts,
+    wanted: WantedVip,
+    isWatched: boolean,
+    nowMs: number,
+  ): boolean {
     this.#vrrp = vrrp
     if (wanted.priority === FAULT || !isWatched) this.#excusedAtMs = nowMs
     const isExpected = vrrp?.state === 'MASTER' && wanted.isArmed

@@ -16,5 +16,5 @@ export type {
   PoolServer,
   RecordedReceipt,
   ReceiptChange,
-  Why,
+  RecordedReason,
 } from './records.ts'

@@ -1,7 +1,7 @@
 /** The records of the event log. Each is a JSON object with an index, a time and a kind. */
 
 /** A reason as a code, with the values in its sentence. */
-export interface Why {
+export interface RecordedReason {
   readonly code: string
 }
 
@@ -48,7 +48,7 @@ export interface ServiceEntry {
   readonly after: string
   readonly pid?: number | undefined
   readonly reason?: string
-  readonly why?: Why
+  readonly why?: RecordedReason
 }
 
 export interface RecordedServer {
@@ -75,7 +75,7 @@ export interface ReceiptChange {
   /** Null if the server was removed. */
   readonly after: RecordedServer | null
   readonly reason: string
-  readonly why?: Why
+  readonly why?: RecordedReason
 }
 
 /** The changes that were applied to HAProxy together. */
@@ -117,7 +117,7 @@ export interface CommandEntry {
   readonly server?: string | undefined
   /** Why the command was refused, as a text. `why` has the code. */
   readonly refusal?: string
-  readonly why?: Why | undefined
+  readonly why?: RecordedReason | undefined
 }
 
 /** Outlier detection has found a fault, or the fault is over. */
@@ -153,7 +153,7 @@ export interface CheckEntry {
   readonly before: 'ready' | 'down'
   readonly after: 'ready' | 'down'
   readonly reason: string
-  readonly why?: Why
+  readonly why?: RecordedReason
 }
 
 /** Something happened to the agent. `gap`: the event log could not be written for some time. */
@@ -188,7 +188,7 @@ export interface ScaleEntry {
   readonly before?: number
   readonly after?: number
   readonly reason?: string
-  readonly why: Why
+  readonly why: RecordedReason
 }
 
 /** A shared address has a new active balancer, more than one, or none. */
@@ -197,7 +197,7 @@ export interface AddressEntry {
   readonly address: string
   /** The event as a text, for example `10.0.0.50 has moved from lb-1 to lb-2`. */
   readonly what: string
-  readonly why: Why
+  readonly why: RecordedReason
 }
 
 /** A record before the event log has given it an index and a time. */

@@ -7,8 +7,8 @@
 export {
   asksForTls,
   type Connection,
-  type Endpoint,
-  type Login,
+  type RemoteAddress,
+  type Credentials,
   networkProblem,
   readFlag,
   readLogin,

@@ -5,7 +5,7 @@
 import { formatAge, formatBytes, formatCount, shorten } from './format.ts'
 
 /** A value in a sentence. A list becomes `a, b and c`. */
-export type Field = string | number | readonly (string | number)[] | undefined
+export type SentenceField = string | number | readonly (string | number)[] | undefined
 
 /** Stands for a value that a sentence needs, but does not have. */
 export const MISSING = '(unknown)'
@@ -20,7 +20,7 @@ const FIELD_LENGTH_MAX = 2_000
 const SENTENCE_LENGTH_MAX = 4_000
 
 /** A tag for template literals. The result is one printable line, whatever the fields contain. */
-export function say(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
+export function say(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   return join(
     parts,
     fields.map(field => textOf(field) ?? MISSING),
@@ -28,7 +28,7 @@ export function say(parts: TemplateStringsArray, ...fields: readonly Field[]): s
 }
 
 /** Like `say`, for a part that can be left out. The result is empty if a field is missing or empty. */
-export function ifKnown(parts: TemplateStringsArray, ...fields: readonly Field[]): string {
+export function ifKnown(parts: TemplateStringsArray, ...fields: readonly SentenceField[]): string {
   const texts = fields.map(textOf)
   return texts.every(Boolean) ? join(parts, texts) : ''
 }
@@ -55,7 +55,7 @@ export function utc(time: string | undefined): string | undefined {
 }
 
 /** Formats a part of the whole, such as `half`. */
-export function share(part: number | undefined): Field {
+export function share(part: number | undefined): SentenceField {
   if (part === 0.5) return 'half'
   return part === 0.25 ? 'a quarter' : part
 }
@@ -72,7 +72,7 @@ function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[
   return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }
 
-/** @returns undefined for an empty list, and for all that is not a `Field` */
+/** @returns undefined for an empty list, and for all that is not a `SentenceField` */
 function textOf(field: unknown): string | undefined {
   if (!Array.isArray(field)) return valueText(field)
   if (field.length === 0) return undefined

@@ -1,7 +1,7 @@
 import { AgentUnreachableError, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import { sleep, systemClock } from '../../base/tools/index.ts'
 import type { LogPrinter } from './log-printer.ts'
-import type { LogSource } from './log-source.ts'
+import type { HostLogSource } from './log-source.ts'
 import { printMessage } from '../output/output.ts'
 import { printableLines } from '../output/table.ts'
 
@@ -34,13 +34,13 @@ export class LogFollower {
     this.#signal = signal
   }
 
-  add(source: LogSource): void {
+  add(source: HostLogSource): void {
     this.#reportOutage(source)
     this.#following.set(source.node, this.#follow(source))
   }
 
   /** Also follows hosts that join the ring later. */
-  async addNewHosts(socket: string, sourceOf: (node: string) => LogSource): Promise<void> {
+  async addNewHosts(socket: string, sourceOf: (node: string) => HostLogSource): Promise<void> {
     while (!this.#signal.aborted) {
       await sleep(systemClock, MEMBERS_MS, this.#signal).catch(() => undefined)
       const nodes = await aliveNodes(socket).catch(() => []) // the outage is reported elsewhere
@@ -54,7 +54,7 @@ export class LogFollower {
     this.#printer.end()
   }
 
-  async #follow(source: LogSource): Promise<void> {
+  async #follow(source: HostLogSource): Promise<void> {
     while (!this.#signal.aborted) {
       await source.read({ sinceMs: this.#sinceMs }, this.#signal, WAIT_MS)
       if (this.#signal.aborted) return
@@ -65,14 +65,14 @@ export class LogFollower {
     }
   }
 
-  #pauseMs({ failure }: LogSource): number {
+  #pauseMs({ failure }: HostLogSource): number {
     if (failure instanceof NotFoundError) return NOT_FOUND_RETRY_MS
     if (failure !== undefined) return RETRY_MS
     return Math.max(PAUSE_MS_MIN, this.#following.size * PAUSE_MS_PER_HOST)
   }
 
   /** Says once in each outage which agent does not answer. */
-  #reportOutage({ node = '', failure }: LogSource): void {
+  #reportOutage({ node = '', failure }: HostLogSource): void {
     if (failure === undefined) {
       this.#silentNodes.delete(node)
       this.#silentNodes.delete(LOCAL)

@@ -27,7 +27,7 @@ export interface LogStart {
 const ANSWER_MS_MAX = 4_000
 
 /** Reads the logs of one host. After an outage, continues after the last line. */
-export class LogSource {
+export class HostLogSource {
   readonly node: string | undefined
   /** Lines that were read but not printed yet. */
   readonly lines: HostLine[] = []
@@ -77,7 +77,7 @@ export class LogSource {
 
 /** Reads all lines that the hosts have now, in the order of their times. */
 export async function* linesByTime(
-  sources: readonly LogSource[],
+  sources: readonly HostLogSource[],
   start: LogStart,
   signal: AbortSignal,
 ): AsyncGenerator<HostLine> {
@@ -85,7 +85,7 @@ export async function* linesByTime(
     const empty = sources.filter(({ lines, hasMore }) => lines.length === 0 && hasMore)
     await Promise.all(empty.map(source => source.read(start, signal)))
     if (empty.length > 0) continue // a page of a search can be empty, and the next one not
-    let oldest: LogSource | undefined
+    let oldest: HostLogSource | undefined
     for (const source of sources)
       if (source.lines[0] !== undefined && isBefore(source.lines[0], oldest?.lines[0])) oldest = source
     const line = oldest?.lines.shift()

@@ -7,7 +7,7 @@ import { hideSecrets, makeDirectory, writeFileAtomic } from '../../base/tools/in
 import * as haproxy from '../../balancer/haproxy/index.ts'
 import {
   addToMusterYaml,
-  type Difference,
+  type ImportDifference,
   differencesText,
   obstacleIn,
   type Imported,
@@ -125,7 +125,7 @@ function withoutPool(
   paths: readonly string[],
   imported: readonly Imported[],
   pool: string | undefined,
-): Difference[] {
+): ImportDifference[] {
   const advice = `Muster finds no port here, so the pool ${pool} gets nothing. Write \`port\` and \`pool\` into muster.yaml`
   return paths.flatMap((path, index) => {
     const services = [...(imported[index]?.services?.values() ?? [])]
@@ -136,7 +136,7 @@ function withoutPool(
 }
 
 /** Prints all differences. @throws ImportError if they forbid the import */
-function account(differences: readonly Difference[], { acceptDifferences }: ImportOptions): void {
+function account(differences: readonly ImportDifference[], { acceptDifferences }: ImportOptions): void {
   if (differences.length > 0) printMessage(printableLines(differencesText(differences)))
   const obstacle = obstacleIn(differences, acceptDifferences === true)
   if (obstacle !== undefined) throw new ImportError(obstacle)
@@ -199,7 +199,11 @@ function newFiles(
 }
 
 /** Reads the new files as the agent will. @throws ImportError, after it has printed the differences */
-function loadNewConfig(files: Files, path: string, differences: readonly Difference[]): AgentConfig {
+function loadNewConfig(
+  files: Files,
+  path: string,
+  differences: readonly ImportDifference[],
+): AgentConfig {
   const readText = (name: string) => files[name] ?? systemWorld.readText(name)
   try {
     return loadConfig({ files: [{ kind: 'file', path }] }, { ...systemWorld, readText })
@@ -226,7 +230,7 @@ async function checkWithHaproxy(
   sample: string,
   path: string,
   explain: Imported['explain'],
-): Promise<Difference[]> {
+): Promise<ImportDifference[]> {
   const directory = mkdtempSync(join(tmpdir(), 'muster-import-'))
   try {
     const program = await haproxy.findHaproxy(balancer?.haproxy)

@@ -10,7 +10,7 @@ import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, parseTime } from '../options/history-time.ts'
 import { aliveNodes, LogFollower } from '../client/log-follower.ts'
 import { LogPrinter, textFormat } from '../client/log-printer.ts'
-import { type HostLine, linesByTime, LogSource } from '../client/log-source.ts'
+import { type HostLine, linesByTime, HostLogSource } from '../client/log-source.ts'
 import { formatOf, interruptSignal, printMessage } from '../output/output.ts'
 import { printable, printableLines } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
@@ -77,7 +77,7 @@ export async function runLogs(service: string | undefined, options: LogsOptions)
   const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
   const signal = interruptSignal()
   const socket = socketOf(options)
-  const sourceOf = (node?: string) => new LogSource(socket, node, { service, grep })
+  const sourceOf = (node?: string) => new HostLogSource(socket, node, { service, grep })
   const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf()]
   const printer = new LogPrinter(formatFor(service, options), everywhere ? HOLD_MS : 0)
 
@@ -141,8 +141,8 @@ async function printOldLines(
  * the service, the error names the hosts that have it.
  */
 async function throwIfAllFailed(
-  sources: readonly LogSource[],
-  sourceOf: (node: string) => LogSource,
+  sources: readonly HostLogSource[],
+  sourceOf: (node: string) => HostLogSource,
   socket: string,
   signal: AbortSignal,
 ): Promise<void> {
@@ -169,7 +169,7 @@ async function reportAbsentHosts(socket: string): Promise<void> {
   if (names.length > 0) printMessage(`no lines from ${joinNames(names)}`)
 }
 
-function reportMissing(sources: readonly LogSource[]): void {
+function reportMissing(sources: readonly HostLogSource[]): void {
   for (const { failure } of sources) {
     if (failure === undefined || failure instanceof NotFoundError) continue
     printMessage(printableLines(`${failure.message}; its lines are missing`))

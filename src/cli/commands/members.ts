@@ -7,7 +7,7 @@ import {
   changeLine,
   changesBetween,
   memberCells,
-  type MemberChange,
+  type WatchedChange,
   memberJson,
   membersJson,
   membersText,
@@ -118,7 +118,7 @@ async function watchMembers(options: MembersOptions, filter: MembersFilter): Pro
   })
 }
 
-function printChange({ change, member }: MemberChange, isJson: boolean): void {
+function printChange({ change, member }: WatchedChange, isJson: boolean): void {
   if (isJson) printJson({ change, member: printableMember(member) }, 'compact')
   else print(changeLine({ change, member }, systemClock.wallMs()))
 }

@@ -23,7 +23,7 @@ import {
   systemClock,
   withTimeout,
 } from '../../base/tools/index.ts'
-import { type Hosts, startDeploys } from '../../replicas/deploy/index.ts'
+import { type DeployHosts, startDeploys } from '../../replicas/deploy/index.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
 
 /** The watch of the first host takes a twentieth of its time. The time limits stay. */
@@ -88,7 +88,7 @@ async function standUp(script: Script = {}) {
     if (answer === undefined) throw new NotFoundError(endpoint)
     return answer
   }) as AskPeer
-  const hosts: Hosts = {
+  const hosts: DeployHosts = {
     ask,
     async askEach(nodes, endpoint, request, options) {
       const [answers, failures] = [new Map(), new Map()]

@@ -11,9 +11,14 @@ import {
   systemProgram,
 } from '../../base/tools/index.ts'
 import { systemWorld } from '../../config/index.ts'
-import { type Host, ImportError, type SourceFile, templateOf } from '../../operator/import/index.ts'
+import {
+  type ImportHost,
+  ImportError,
+  type SourceFile,
+  templateOf,
+} from '../../operator/import/index.ts'
 
-export const thisHost: Host = {
+export const thisHost: ImportHost = {
   name: hostname(),
   readFile: path => unlessMissing(path, () => readText(path)),
   listDirectory: path => unlessMissing(path, () => readdirSync(path)),

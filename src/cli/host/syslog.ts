@@ -1,5 +1,5 @@
 import { type Clock, Scope } from '../../base/tools/index.ts'
-import { type Attempt, copyLog, MemoryLog, syslogSink } from '../../host/logs/index.ts'
+import { type CopyAttempt, copyLog, MemoryLog, syslogSink } from '../../host/logs/index.ts'
 import { messageText } from './log.ts'
 
 /**
@@ -25,7 +25,8 @@ export class Syslog {
   constructor(facility: number, { clock }: { readonly clock: Clock }) {
     this.#clock = clock
     const sink = syslogSink({ facility, tag: TAG, pid: process.pid })
-    const onAttempt = (attempt: Attempt) => 'problem' in attempt && this.#reportFailure(attempt.problem)
+    const onAttempt = (attempt: CopyAttempt) =>
+      'problem' in attempt && this.#reportFailure(attempt.problem)
     const copy = { source: this.#waiting, sink, after: '', onAttempt }
     this.#scope.run(stop => copyLog(copy, clock, stop))
   }

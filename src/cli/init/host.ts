@@ -9,10 +9,10 @@ import { promisify } from 'node:util'
 import { isPrivate, parseHostPort, portHolders } from '../../base/tools/index.ts'
 import { askForSettings, type ModelFacts } from './model.ts'
 import type { InitOptions } from './options.ts'
-import { observeRing, type RingFacts } from './ring.ts'
+import { observeRing, type JoinFacts } from './ring.ts'
 
 /** A host as `muster init` finds it, before anything is written. */
-export interface HostFacts {
+export interface InitHostFacts {
   readonly name: string
   /** Addresses under which other hosts may reach this one, the best first. */
   readonly ips: readonly string[]
@@ -24,7 +24,7 @@ export interface HostFacts {
   /** True if somebody has changed the haproxy.cfg of the package. */
   readonly hasOwnHaproxyConfig: boolean
   readonly app: AppFacts | undefined
-  readonly ring: RingFacts | undefined
+  readonly ring: JoinFacts | undefined
   /** Undefined if this host is no further balancer, or copies no settings. */
   readonly model?: ModelFacts | undefined
 }
@@ -51,7 +51,7 @@ const HAPROXY_CONFIG = '/etc/haproxy/haproxy.cfg'
 const run = promisify(execFile)
 
 /** @param root the directory with the host's files. Only tests have another one than `/` */
-export async function observeHost(options: InitOptions, root = '/'): Promise<HostFacts> {
+export async function observeHost(options: InitOptions, root = '/'): Promise<InitHostFacts> {
   const programDirectories = `${process.env['PATH']}:/usr/sbin`.split(':')
   const ips = await ownIps(options.join[0])
   const ring = await observeRing(options)

@@ -5,7 +5,7 @@ import { formatAddress, messageOf, parseHostPort } from '../../base/tools/index.
 import { leftOutOf, readSharedSettings } from '../../config/index.ts'
 import { decodeBase64 } from '../../gossip/serf/index.ts'
 import type { Copy, InitOptions } from './options.ts'
-import type { RingFacts, RingMember } from './ring.ts'
+import type { JoinFacts, RingMember } from './ring.ts'
 
 export type ModelFacts =
   | (Copy & { readonly state: 'copied' })
@@ -26,7 +26,7 @@ const BALANCERS_ASKED_MAX = 4
  */
 export async function askForSettings(
   { balancer, balancerKey, ownSettings, join }: InitOptions,
-  ring: RingFacts | undefined,
+  ring: JoinFacts | undefined,
   ownIp: string | undefined,
 ): Promise<ModelFacts | undefined> {
   if (!balancer || ownSettings || balancerKey === undefined) return undefined

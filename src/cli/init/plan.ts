@@ -1,6 +1,6 @@
 /** Decides what `muster init` writes, or why it writes nothing. */
 import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../../base/tools/index.ts'
-import type { HostFacts } from './host.ts'
+import type { InitHostFacts } from './host.ts'
 import { type Copy, DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
 
@@ -25,7 +25,7 @@ export interface Setup extends InitOptions {
 }
 
 /** @param newKey makes the ring key for the first host, and the balancer key for the first balancer */
-export function planInit(options: InitOptions, host: HostFacts, newKey: () => string): InitPlan {
+export function planInit(options: InitOptions, host: InitHostFacts, newKey: () => string): InitPlan {
   const hadBalancer = host.ring?.members.some(member => member.isBalancer) === true
   const isFirstBalancer = !hadBalancer && host.ring?.state !== 'silent'
   const balancerKey = options.balancerKey ?? (isFirstBalancer ? newKey() : undefined)
@@ -63,12 +63,12 @@ function optionsIn({ settings }: Copy): Pick<InitOptions, 'address' | 'domain' |
   return { address, listen, domain: [...new Set(all.flatMap(({ tls }) => tls?.hosts ?? []))] }
 }
 
-function modelProblems({ model }: HostFacts): InitProblem[] {
+function modelProblems({ model }: InitHostFacts): InitProblem[] {
   if (model === undefined || model.state === 'copied') return []
   return [model.problem]
 }
 
-function copyNotes(options: InitOptions, setup: Setup, { ring }: HostFacts): Note[] {
+function copyNotes(options: InitOptions, setup: Setup, { ring }: InitHostFacts): Note[] {
   const { copy, address, domain, listen } = setup
   if (copy === undefined) {
     const mayHaveModel = ring?.state === 'silent' || ring?.members.some(member => member.isBalancer)
@@ -103,13 +103,13 @@ function withPort(peer: string): string {
 }
 
 /** Agents also use the port after that of gossip. */
-function freeGossipPort({ ports }: HostFacts): number {
+function freeGossipPort({ ports }: InitHostFacts): number {
   let port = GOSSIP_PORT
   while (ports.has(port) || ports.has(port + 1)) port += 2
   return port
 }
 
-function portProblems(setup: Setup, { ports }: HostFacts): InitProblem[] {
+function portProblems(setup: Setup, { ports }: InitHostFacts): InitProblem[] {
   const { balancer, listen, run, port, join, key, pool, copy } = setup
   const keyOption = key === undefined ? '' : ' --key-file -'
   const importOptions =
@@ -141,7 +141,7 @@ function portOf(bind: string): number {
   return Number(/(\d+)(?: |$)/.exec(bind)?.[1])
 }
 
-function haproxyProblems({ force }: Setup, host: HostFacts): InitProblem[] {
+function haproxyProblems({ force }: Setup, host: InitHostFacts): InitProblem[] {
   if (!host.hasHaproxy) return [{ code: 'no-haproxy' }]
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
@@ -158,17 +158,17 @@ const PACKAGES: Readonly<Record<string, string>> = {
   ruby: 'ruby',
 }
 
-function programNotes({ app }: HostFacts): InitPlan['notes'] {
+function programNotes({ app }: InitHostFacts): InitPlan['notes'] {
   return app?.paths === undefined ? [] : [{ code: 'other-program', ...app.paths }]
 }
 
-function appProblems({ dir, run, scale }: Setup, { app }: HostFacts): InitProblem[] {
+function appProblems({ dir, run, scale }: Setup, { app }: InitHostFacts): InitProblem[] {
   if (scale !== undefined && run === undefined) return [{ code: 'scale-without-run' }]
   if (app?.problem === undefined) return []
   return [{ code: app.problem, dir, ...app, debianPackage: PACKAGES[app.program] }]
 }
 
-function ringProblems(setup: Setup, host: HostFacts): InitProblem[] {
+function ringProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   const { bind, key, name } = setup
   if (bind === '') return [{ code: 'no-ip' }]
   const { peer = '', state, members = [] } = host.ring ?? {}
@@ -191,7 +191,7 @@ function nextName(name: string, taken: ReadonlySet<string>): string {
   return `${stem}-${next}`
 }
 
-function notesOn(setup: Setup, { ips, ports, ring }: HostFacts): Note[] {
+function notesOn(setup: Setup, { ips, ports, ring }: InitHostFacts): Note[] {
   const { bind, gossipPort, key } = setup
   const notes: Note[] = []
   const holder = ports.get(GOSSIP_PORT) ?? ports.get(GOSSIP_PORT + 1)

@@ -5,7 +5,7 @@ import { decodeBase64, decodeTags } from '../../gossip/serf/index.ts'
 import { GOSSIP_PORT, type InitOptions } from './options.ts'
 
 /** The result of asking the hosts of `--join`. */
-export interface RingFacts {
+export interface JoinFacts {
   /** The host that has answered, else the first one to join. */
   readonly peer: string
   readonly state: 'open' | 'silent' | 'wrong-key' | 'needs-key'
@@ -35,7 +35,7 @@ export async function observeRing({ join, key }: InitOptions) {
 }
 
 /** Returns undefined if the host does not answer. */
-async function askPeer(peer: string, key: string | undefined): Promise<RingFacts | undefined> {
+async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts | undefined> {
   const { host, port } = parseHostPort(peer, GOSSIP_PORT) ?? { host: peer, port: GOSSIP_PORT }
   try {
     const keyring = new Keyring(key === undefined ? [] : [decodeBase64(key)])

@@ -63,7 +63,7 @@ export function memberJson(member: SerfMember) {
 }
 
 /** A line of `muster members --watch`. */
-export interface MemberChange {
+export interface WatchedChange {
   readonly change: 'joined' | 'updated' | 'gone' | SerfMember['status']
   readonly member: SerfMember
 }
@@ -72,7 +72,7 @@ export interface MemberChange {
 export function changesBetween(before: readonly SerfMember[], after: readonly SerfMember[]) {
   const previous = new Map(before.map(member => [member.name, member]))
   const names = new Set(after.map(({ name }) => name))
-  const changes: MemberChange[] = []
+  const changes: WatchedChange[] = []
   for (const member of after) {
     const old = previous.get(member.name)
     if (old === undefined) changes.push({ change: 'joined', member })
@@ -88,7 +88,7 @@ function addressAndTags(member: SerfMember): string {
 }
 
 /** Formats a change: `2026-11-21T09:34:47Z  n2  failed  10.0.0.2:7946  role=db`. */
-export function changeLine({ change, member }: MemberChange, wallMs: number): string {
+export function changeLine({ change, member }: WatchedChange, wallMs: number): string {
   const time = `${new Date(wallMs).toISOString().slice(0, 19)}Z`
   return printable(`${time}  ${member.name}  ${change}  ${addressAndTags(member)}`).trimEnd()
 }

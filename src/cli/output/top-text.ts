@@ -21,7 +21,7 @@ export interface Size {
 /** The report, and in a time of trouble the requests that fail. */
 export type Screen = ReportMoment & { readonly failures?: FailureList | undefined }
 
-export interface Line {
+export interface TopLine {
   readonly text: string
   readonly style?: keyof typeof STYLES | undefined
 }
@@ -29,13 +29,13 @@ export interface Line {
 /** The colours of the page: amber needs a look, and red means that users are affected. */
 const STYLES = { ok: '1', degraded: '1;33', outage: '1;97;41', look: '33', title: '1', faint: '2' }
 const MARKS = { ready: '●', draining: '◐', drained: '◐', out: '✕' }
-const BLANK: Line = { text: '' }
+const BLANK: TopLine = { text: '' }
 const NAME_CHARACTERS_MAX = 30
 const LINE_CHARACTERS_MAX = 500
 const CHANGES_MAX = 5
 
 /** Returns the report as lines. If they do not fit, servers that are well are left out first. */
-export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
+export function reportLines(moment: Screen, { columns, rows }: Size): TopLine[] {
   const { traffic, failures } = moment
   const { node, summary, alerts, balancers, pools, jobs, changes } = moment.report
   const hasOthers = Object.keys(traffic?.balancers ?? {}).some(name => name !== node)
@@ -76,8 +76,8 @@ export function reportLines(moment: Screen, { columns, rows }: Size): Line[] {
 }
 
 /** Says that the agent is gone. Old metrics are not shown, because they would look like new ones. */
-export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): Line[] {
-  const lines: Line[] = [
+export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): TopLine[] {
+  const lines: TopLine[] = [
     { text: 'Nothing is known about the site now. Asking again each second.', style: 'degraded' },
     { text: problem },
     { text: `At ${timeOf(last.atMs)}: ${summaryLine(last.report.summary)}`, style: 'faint' },
@@ -92,12 +92,12 @@ export function sourceText({ atMs, report: { name, node, hears } }: ReportMoment
 }
 
 /** Makes a line harmless, cuts it to the width, and colours it. */
-export function lineText({ text, style }: Line, columns: number, hasColour: boolean): string {
+export function lineText({ text, style }: TopLine, columns: number, hasColour: boolean): string {
   const shown = cut(text, Math.min(columns, LINE_CHARACTERS_MAX))
   return hasColour && style !== undefined ? `\u001b[${STYLES[style]}m${shown}\u001b[0m` : shown
 }
 
-function poolLines({ report, traffic }: ReportMoment, rows: number): Line[] {
+function poolLines({ report, traffic }: ReportMoment, rows: number): TopLine[] {
   if (report.pools.length === 0) return [{ text: 'There is no pool.' }]
   const all = report.pools
     .toSorted((a, b) => poolRank(a) - poolRank(b))
@@ -186,14 +186,14 @@ function numberText(value: number | undefined): string {
   return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
 }
 
-function section(title: string, texts: readonly string[]): Line[] {
+function section(title: string, texts: readonly string[]): TopLine[] {
   if (texts.length === 0) return []
   return [BLANK, { text: title, style: 'title' }, ...texts.map(text => ({ text: `  ${text}` }))]
 }
 
 /** Breaks a line between words, into at most three. */
-function wrap({ text, style }: Line, columns: number): Line[] {
-  const lines: Line[] = []
+function wrap({ text, style }: TopLine, columns: number): TopLine[] {
+  const lines: TopLine[] = []
   let rest = cut(text, LINE_CHARACTERS_MAX)
   while (rest.length > columns && lines.length < 2) {
     const space = rest.lastIndexOf(' ', columns)

@@ -3,11 +3,11 @@ import { isIP } from 'node:net'
 import type { Role } from './answers/index.ts'
 import type { RawAnswer } from './endpoints.ts'
 import { errorAnswer, type Received } from './respond.ts'
-import type { Route } from './route.ts'
+import type { ApiRoute } from './route.ts'
 import { routeOf, ROUTES } from './routes.ts'
 
 /** The route of a request that may be answered, or else the answer that refuses it. */
-export type Access = { readonly route: Route } | { readonly refusal: RawAnswer }
+export type Access = { readonly route: ApiRoute } | { readonly refusal: RawAnswer }
 
 /** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
 export function socketAccess({ method, path }: Received): Access {

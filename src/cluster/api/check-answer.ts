@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { RawAnswer } from './endpoints.ts'
 import { errorOfStatus, InvalidAnswerError } from './errors.ts'
-import type { Route } from './route.ts'
+import type { ApiRoute } from './route.ts'
 
 const ERROR_CHARACTERS_MAX = 1_000
 
@@ -9,7 +9,7 @@ const ERROR_CHARACTERS_MAX = 1_000
  * Returns the data in the answer of another agent, without the fields that the route's schema lacks.
  * @throws InvalidAnswerError, or the error that the other agent has sent, as one line
  */
-export async function checkAnswer(route: Route, answer: RawAnswer, node: string): Promise<unknown> {
+export async function checkAnswer(route: ApiRoute, answer: RawAnswer, node: string): Promise<unknown> {
   if (answer.status !== 200) throw errorIn(answer, node)
   const schema: z.ZodType = (await import('./answers/index.ts'))[route.answer]
   // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the answer's memory.

@@ -7,38 +7,40 @@ import type { ROUTES } from './routes.ts'
 type Routes = typeof ROUTES
 
 /** A method and a path, such as `GET /v1/status`. */
-export type Endpoint = keyof Routes
+export type ApiEndpoint = keyof Routes
 
 /** The endpoints that this caller may use, and whose answer is JSON. */
 export type EndpointFor<Caller> = {
-  [E in Endpoint]: Routes[E] extends { format: string }
+  [E in ApiEndpoint]: Routes[E] extends { format: string }
     ? never
     : Caller extends Routes[E]['rights'][number]
       ? E
       : never
-}[Endpoint]
+}[ApiEndpoint]
 
 /** The endpoints that one agent may ask of another. */
 export type PeerEndpoint = EndpointFor<'ring'> | EndpointFor<'balancer'>
 
 /** The parameters of a request, and its `body` if it has one. */
-export type RequestOf<E extends Endpoint> = (Routes[E] extends { query: infer Query extends z.ZodType }
+export type RequestOf<E extends ApiEndpoint> = (Routes[E] extends {
+  query: infer Query extends z.ZodType
+}
   ? Infer<Query>
   : object) &
   (Routes[E] extends { body: infer Body extends z.ZodType } ? { readonly body: Infer<Body> } : unknown)
 
 /** A request as a client gives it. `node` names another host that is to answer. */
-export type ClientRequestOf<E extends Endpoint> = RequestOf<E> & {
+export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
   readonly node?: ('ring' extends Routes[E]['rights'][number] ? string : never) | undefined
 }
 
 /** The answer to a request that has succeeded. */
-export type AnswerOf<E extends Endpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
+export type AnswerOf<E extends ApiEndpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
 
 /** Calls `listener` with each event of a stream. @returns a function that ends this */
 export type Watch<Event> = (listener: (event: Event) => void) => () => void
 
-type ResultOf<E extends Endpoint> = Routes[E] extends { format: 'events' }
+type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
   ? Watch<AnswerOf<E>>
   : AnswerOf<E>
 
@@ -47,9 +49,9 @@ type ResultOf<E extends Endpoint> = Routes[E] extends { format: 'events' }
  * A NotFoundError becomes the status 404, and a RefusedError 409. `KeyedApi` answers a login itself.
  */
 export type Handlers = {
-  readonly [E in Exclude<Endpoint, 'POST /v1/login'>]: (
+  readonly [E in Exclude<ApiEndpoint, 'POST /v1/login'>]: (
     request: RequestOf<E>,
-    sender: Sender,
+    sender: RequestSender,
   ) => ResultOf<E> | Promise<ResultOf<E>>
 }
 
@@ -78,7 +80,7 @@ export interface ApiBackend {
 }
 
 /** The facts that a server has about the sender of a request. */
-export interface Sender {
+export interface RequestSender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined
 }

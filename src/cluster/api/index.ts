@@ -21,7 +21,7 @@ export type {
   AskOptions,
   AskPeer,
   ClientRequestOf,
-  Endpoint,
+  ApiEndpoint,
   EndpointFor,
   Handlers,
   PeerEndpoint,

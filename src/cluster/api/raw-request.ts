@@ -1,7 +1,7 @@
-import type { ClientRequestOf, Endpoint, RawRequest, RequestOf } from './endpoints.ts'
+import type { ClientRequestOf, ApiEndpoint, RawRequest, RequestOf } from './endpoints.ts'
 
 /** Writes the parameters of a request into its path. Leaves out those that are undefined or false. */
-export function toRawRequest<E extends Endpoint>(
+export function toRawRequest<E extends ApiEndpoint>(
   endpoint: E,
   request?: ClientRequestOf<E> | RequestOf<E>,
 ): RawRequest {

@@ -1,12 +1,12 @@
 import type * as z from 'zod'
 import { hideSecretsInJson, type Log, messageOf, MusterError } from '../../base/tools/index.ts'
 import type { ErrorAnswer } from './answers/index.ts'
-import type { ApiBackend, PeerEndpoint, RawAnswer, RawRequest, Sender } from './endpoints.ts'
+import type { ApiBackend, PeerEndpoint, RawAnswer, RawRequest, RequestSender } from './endpoints.ts'
 import { ApiResponseError, errorOfStatus, NotFoundError, RefusedError } from './errors.ts'
-import type { Route } from './route.ts'
+import type { ApiRoute } from './route.ts'
 
 /** A request that a server has received. */
-export interface Received extends Sender {
+export interface Received extends RequestSender {
   readonly method: string
   readonly path: string
   readonly query: URLSearchParams
@@ -14,7 +14,7 @@ export interface Received extends Sender {
   readonly readBody: () => Promise<unknown>
 }
 
-type Handler = (request: object, sender: Sender) => unknown
+type Handler = (request: object, sender: RequestSender) => unknown
 
 /** Errors that the user can solve, with their HTTP status. 422: the configuration is wrong. */
 const USER_ERRORS: Readonly<Record<string, number>> = {
@@ -38,7 +38,7 @@ const USER_ERRORS: Readonly<Record<string, number>> = {
  * @param backend undefined while the agent starts
  */
 export async function respond(
-  route: Route,
+  route: ApiRoute,
   request: Received,
   backend: ApiBackend | undefined,
   log: Log,
@@ -62,7 +62,7 @@ export async function respond(
  * @throws RefusedError, NotFoundError or ApiResponseError
  */
 export async function respondToSelf(
-  route: Route,
+  route: ApiRoute,
   { method, path: url, body }: RawRequest,
   backend: ApiBackend | undefined,
   log: Log,
@@ -75,7 +75,7 @@ export async function respondToSelf(
 }
 
 /** Returns an answer as JSON. Secrets are hidden, unless the route says otherwise. */
-export function jsonOf(body: unknown, route: Route | undefined): string {
+export function jsonOf(body: unknown, route: ApiRoute | undefined): string {
   const json = JSON.stringify(body)
   return route?.showsSecrets ? json : hideSecretsInJson(json)
 }
@@ -84,7 +84,7 @@ export function errorAnswer(status: number, error: string): RawAnswer {
   return { status, body: { error } }
 }
 
-async function handle(route: Route, request: Received, backend: ApiBackend): Promise<unknown> {
+async function handle(route: ApiRoute, request: Received, backend: ApiBackend): Promise<unknown> {
   const { method, path, ip } = request
   const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
   const handler = handlers[`${method} ${path}`]
@@ -97,7 +97,7 @@ async function handle(route: Route, request: Received, backend: ApiBackend): Pro
   return await handler(await readRequest(route, request), { ip })
 }
 
-async function passOn(route: Route, request: Received, node: string, backend: ApiBackend) {
+async function passOn(route: ApiRoute, request: Received, node: string, backend: ApiBackend) {
   const { method, path } = request
   if (!route.rights.includes('ring'))
     throw new ApiResponseError(400, `node: ${path} works only on this node`)
@@ -106,7 +106,7 @@ async function passOn(route: Route, request: Received, node: string, backend: Ap
 }
 
 /** Returns the checked parameters and body. @throws ApiResponseError */
-async function readRequest(route: Route, { query, readBody }: Received): Promise<object> {
+async function readRequest(route: ApiRoute, { query, readBody }: Received): Promise<object> {
   // `get` takes the first of several values, as the audit does.
   const given = Object.fromEntries([...query.keys()].map(name => [name, query.get(name)]))
   const params = route.query && parse(route.query, given, [])

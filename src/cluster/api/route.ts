@@ -9,7 +9,7 @@ import type * as answers from './answers/index.ts'
 export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
 
 /** A row of the table in `routes.ts`. */
-export interface Route {
+export interface ApiRoute {
   /** One or two sentences for docs/api.md. */
   readonly summary: string
   /** The callers that may use the route. With `ring`, the parameter `node` passes the request on to another agent. */

@@ -14,7 +14,7 @@ import {
 } from './answers/constants.ts'
 import { StateEntry } from './answers/state.ts'
 import * as params from './params.ts'
-import type { Route } from './route.ts'
+import type { ApiRoute } from './route.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -217,7 +217,7 @@ export const ROUTES = {
   'GET /metrics': {
     summary: 'Returns the metrics for Prometheus.',
     rights: ['socket', 'metrics', 'viewer', 'operator'],
-    answer: 'Metrics',
+    answer: 'PrometheusText',
     format: 'metrics',
     isForBalancers: true,
   },
@@ -735,9 +735,9 @@ export const ROUTES = {
     answerBytesMax: 8 * MIB, // 1000 certificates with their keys
     showsSecrets: true,
   },
-} as const satisfies Readonly<Record<`${'GET' | 'POST' | 'DELETE'} /${string}`, Route>>
+} as const satisfies Readonly<Record<`${'GET' | 'POST' | 'DELETE'} /${string}`, ApiRoute>>
 
 /** Returns the row for a method and a path, such as `GET /v1/status`. */
-export function routeOf(endpoint: string): Route | undefined {
+export function routeOf(endpoint: string): ApiRoute | undefined {
   return Object.hasOwn(ROUTES, endpoint) ? ROUTES[endpoint as keyof typeof ROUTES] : undefined
 }

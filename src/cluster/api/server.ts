@@ -18,5 +18,5 @@ export {
 export { startApi } from './drivers/server.ts'
 export { metricsText } from './metrics.ts'
 export { respondToSelf } from './respond.ts'
-export type { Route } from './route.ts'
+export type { ApiRoute } from './route.ts'
 export { ROUTES } from './routes.ts'

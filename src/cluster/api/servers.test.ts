@@ -11,7 +11,7 @@ import { Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
 import { answerOf } from './drivers/answer.ts'
 import { toRawRequest } from './raw-request.ts'
-import type { Route } from './route.ts'
+import type { ApiRoute } from './route.ts'
 import { routeOf, ROUTES } from './routes.ts'
 import { askPeer, KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
 
@@ -204,7 +204,7 @@ test('each change that a key allows gets into the event log, also if its handler
 
 /** Adds a row to the table until the test ends. */
 function addRouteWithBody(): void {
-  const route: Route = {
+  const route: ApiRoute = {
     summary: '',
     rights: ['socket', 'ring'],
     body: z.object({ hosts: z.array(z.string()) }),

@@ -17,7 +17,7 @@ import {
   checkAnswer,
   type PeerClient,
   respondToSelf,
-  type Route,
+  type ApiRoute,
   ROUTES,
 } from '../api/server.ts'
 import {
@@ -152,7 +152,7 @@ async function askOther<E extends PeerEndpoint>(
   request: RequestOf<E>,
   options: AskOptions,
 ): Promise<unknown> {
-  const route: Route = ROUTES[endpoint]
+  const route: ApiRoute = ROUTES[endpoint]
   const address = addressOf(node)
   const client = clients[keyFor(route)]
   if (client === undefined) throw new KeyNeededError(missing)
@@ -160,7 +160,7 @@ async function askOther<E extends PeerEndpoint>(
   return await checkAnswer(route, answer, node)
 }
 
-function keyFor({ rights }: Route): 'ring' | 'balancer' {
+function keyFor({ rights }: ApiRoute): 'ring' | 'balancer' {
   return rights.includes('ring') ? 'ring' : 'balancer'
 }
 

@@ -6,7 +6,7 @@ const CALLS_TAG = 'muster.calls'
 const ENTRY = /(?:^|,)([\w-]+):(\d{1,9})(!?)(?=,|$)/g
 
 /** A balancer that can call the orchestrator of a pool. */
-export interface Caller {
+export interface OrchestratorCaller {
   readonly name: string
   /** The balancer with the lowest rank calls. Failed calls raise the rank. */
   readonly rank: number
@@ -14,7 +14,7 @@ export interface Caller {
 }
 
 /** Returns a tag such as `muster.calls=web:0!,api:1`. With `!`, a call is running. @param own by pool */
-export function callerTags(own: ReadonlyMap<string, Caller>): Tags {
+export function callerTags(own: ReadonlyMap<string, OrchestratorCaller>): Tags {
   const entries = [...own].map(
     ([pool, { rank, isCalling }]) => `${pool}:${rank}${isCalling ? '!' : ''}`,
   )
@@ -22,7 +22,7 @@ export function callerTags(own: ReadonlyMap<string, Caller>): Tags {
 }
 
 /** Returns the alive balancers that have an orchestrator for the pool. */
-export function callersOf(members: readonly SerfMember[], pool: string): Caller[] {
+export function callersOf(members: readonly SerfMember[], pool: string): OrchestratorCaller[] {
   return members.flatMap(({ name, status, tags }) => {
     if (status !== 'alive' || !isBalancer(tags)) return []
     const entry = [...(tags[CALLS_TAG] ?? '').matchAll(ENTRY)].find(([, found]) => found === pool)

@@ -88,11 +88,11 @@ export interface Peer {
   /** The member's local replicas, by the name of the service. */
   readonly locals: ReadonlyMap<string, LocalReplicas>
   /** Undefined if the member is no balancer. */
-  readonly balancer: BalancerView | undefined
+  readonly balancer: BalancerAnnouncement | undefined
 }
 
 /** A balancer's announcement. */
-export interface BalancerView {
+export interface BalancerAnnouncement {
   /** The number of replicas that the traffic needs, by pool. */
   readonly wanted: ReadonlyMap<string, number>
   /** True if all servers of a host are down on this balancer. `host:port` asks about one. Can be true for a wrong name. */

@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import {
-  type BalancerView,
+  type BalancerAnnouncement,
   UNSCHEDULABLE_REASONS,
   type Peer,
   type LocalReplicas,
@@ -144,7 +144,7 @@ export function downTags(hosts: readonly string[]): Tags {
 }
 
 /** Returns undefined if the member is no balancer. */
-export function balancerViewIn(tags: Tags): BalancerView | undefined {
+export function balancerViewIn(tags: Tags): BalancerAnnouncement | undefined {
   if (!isBalancer(tags)) return undefined
   const entries = [...(tags[WANTED_TAG] ?? '').matchAll(/(?:^|,)([\w-]+):(\d+)(?=,|$)/g)]
   const down = tags[DOWN_TAG]?.split(',')

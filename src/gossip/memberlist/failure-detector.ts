@@ -3,7 +3,7 @@ import type { QueuedTimer } from './timer-queue.ts'
 import {
   addressOf,
   answersStreamPings,
-  type MemberEntry,
+  type SwimEntry,
   isUp,
   type Member,
   sendsNacks,
@@ -25,7 +25,7 @@ interface AckHandler {
 }
 
 interface Probe {
-  readonly target: MemberEntry
+  readonly target: SwimEntry
   /** The target's incarnation when the probe started. */
   readonly incarnation: number
   readonly ping: Ping
@@ -180,15 +180,15 @@ export class FailureDetector {
   }
 
   /** Returns the member to probe next: first those whose names are in conflict. */
-  #nextTarget(nowMs: number): MemberEntry | undefined {
+  #nextTarget(nowMs: number): SwimEntry | undefined {
     const { table, conflictingNames } = this.#context
-    const isTarget = (member: MemberEntry) => isUp(member) && !this.#membership.isLocal(member)
+    const isTarget = (member: SwimEntry) => isUp(member) && !this.#membership.isLocal(member)
     for (const name of conflictingNames) {
       conflictingNames.delete(name)
       const member = table.get(name)
       if (member !== undefined && isTarget(member)) return member
     }
-    const isReapable = (member: MemberEntry) =>
+    const isReapable = (member: SwimEntry) =>
       !isUp(member) &&
       !this.#membership.isLocal(member) &&
       nowMs - member.stateChangedAtMs > FORGET_AFTER_MS

@@ -9,13 +9,13 @@ export { BroadcastQueue, retransmitLimit } from './broadcast-queue.ts'
 export { askForMembers } from './drivers/exchange.ts'
 export { Memberlist, startMemberlist } from './drivers/memberlist.ts'
 export type { JoinResult, MemberlistDelegate } from './drivers/memberlist-config.ts'
-export type { MemberChange, Effect, Delegate, SwimConfig } from './swim-types.ts'
+export type { MemberChange, SwimEffect, Delegate, SwimConfig } from './swim-types.ts'
 export { advertisedAddress } from './drivers/addresses.ts'
 export { Keyring } from './wire/keyring.ts'
 export {
   type MemberInfo,
   MemberInfoGetters,
-  type MemberEntry,
+  type SwimEntry,
   type Member,
   type MemberState,
   sameBytes,

@@ -27,7 +27,7 @@ export interface Member extends MemberInfo {
 /**
  * An entry of a `SwimTable`. Compare entries by name: `get` can return a new object each time.
  */
-export interface MemberEntry extends Member {
+export interface SwimEntry extends Member {
   info: MemberInfo
   incarnation: number
   readonly state: MemberState

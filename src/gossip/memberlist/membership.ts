@@ -2,10 +2,10 @@ import { assert, ipFromBytes, type LogFields } from '../../base/tools/index.ts'
 import type { TimerQueue } from './timer-queue.ts'
 import type { Awareness } from './awareness.ts'
 import type { BroadcastQueue } from './broadcast-queue.ts'
-import type { Effect, SwimConfig } from './swim-types.ts'
+import type { SwimEffect, SwimConfig } from './swim-types.ts'
 import {
   type MemberInfo,
-  type MemberEntry,
+  type SwimEntry,
   isUp,
   type Member,
   META_BYTES_MAX,
@@ -37,7 +37,7 @@ export interface SwimContext {
   readonly encode: (message: PacketMessage) => Uint8Array
   /** Returns a shared object with the same fields, to save memory. */
   readonly intern: (info: MemberInfo) => MemberInfo
-  readonly emit: (effect: Effect) => void
+  readonly emit: (effect: SwimEffect) => void
   readonly log: (level: 'info' | 'warn', fields: LogFields, sentence: string) => void
 }
 
@@ -49,7 +49,7 @@ type AliveFields = Omit<Alive, 'type' | 'node'>
 /** Applies messages about members. Refutes wrong ones about this node (SWIM §4.2). */
 export class Membership {
   readonly #context: SwimContext
-  readonly local: MemberEntry
+  readonly local: SwimEntry
   isLeaving = false
 
   constructor(context: SwimContext, nowMs: number) {
@@ -195,7 +195,7 @@ export class Membership {
    * node's last probe, for example after a container has restarted on another host. Nobody can
    * steal the name of a member that answers.
    */
-  #mayChangeAddress(member: MemberEntry): boolean {
+  #mayChangeAddress(member: SwimEntry): boolean {
     if (this.isLocal(member)) return false
     return !isUp(member) || (member.state === 'suspect' && member.hasFailedLastProbe)
   }
@@ -203,7 +203,7 @@ export class Membership {
   /**
    * Reports that another address announces a member's name. The member is then probed next.
    */
-  #reportConflict(existing: MemberEntry, alive: Alive): void {
+  #reportConflict(existing: SwimEntry, alive: Alive): void {
     if (!this.isLocal(existing)) {
       existing.conflictingAlive = alive
       this.#context.conflictingNames.add(existing.name)
@@ -220,21 +220,21 @@ export class Membership {
   }
 
   /** Ends a name conflict, after an ack or an alive message has confirmed the address. */
-  confirmAddress(member: MemberEntry): void {
+  confirmAddress(member: SwimEntry): void {
     member.hasFailedLastProbe = false
     member.conflictingAlive = undefined
     this.#context.conflictingNames.delete(member.name)
   }
 
   /** Makes the member suspect. If another address announces its name, the name moves there. */
-  handleFailedProbe(member: MemberEntry, incarnation: number, nowMs: number): void {
+  handleFailedProbe(member: SwimEntry, incarnation: number, nowMs: number): void {
     const { name: node, conflictingAlive } = member
     member.hasFailedLastProbe = true
     this.handleSuspect({ type: 'suspect', incarnation, node, from: this.local.name }, nowMs)
     if (conflictingAlive !== undefined) this.handleAlive(conflictingAlive, nowMs)
   }
 
-  #updateMember(member: MemberEntry, alive: Alive, nowMs: number): void {
+  #updateMember(member: SwimEntry, alive: Alive, nowMs: number): void {
     this.confirmAddress(member)
     const isJoin = !isUp(member)
     const isUpdate = this.#hasOtherAddress(member, alive) || !sameBytes(member.meta, alive.meta)
@@ -258,7 +258,7 @@ export class Membership {
     this.#broadcast(this.local.name, this.ownAliveMessage(), done)
   }
 
-  #confirmSuspicion(member: MemberEntry, suspect: Suspect, nowMs: number): void {
+  #confirmSuspicion(member: SwimEntry, suspect: Suspect, nowMs: number): void {
     const { suspicion } = member
     if (suspicion === undefined || !suspicion.confirm(suspect.from)) return
     this.#broadcast(suspect.node, suspect)
@@ -269,7 +269,7 @@ export class Membership {
    * The timer is never due in the past, because `Swim` would then assume that the process was
    * suspended.
    */
-  #setSuspicionTimer(member: MemberEntry, suspicion: Suspicion, nowMs: number): void {
+  #setSuspicionTimer(member: SwimEntry, suspicion: Suspicion, nowMs: number): void {
     const { timers, log } = this.#context
     timers.cancel(suspicion.timer)
     suspicion.timer = timers.set(Math.max(nowMs, suspicion.dueMs()), atMs => {
@@ -281,7 +281,7 @@ export class Membership {
     })
   }
 
-  #endSuspicion(member: MemberEntry): void {
+  #endSuspicion(member: SwimEntry): void {
     if (member.suspicion === undefined) return
     this.#context.timers.cancel(member.suspicion.timer)
     member.suspicion = undefined

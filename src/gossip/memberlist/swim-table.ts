@@ -1,5 +1,5 @@
 import { type Random, shuffle } from '../../base/tools/index.ts'
-import { type MemberInfo, MemberInfoGetters, type MemberEntry, type MemberState } from './member.ts'
+import { type MemberInfo, MemberInfoGetters, type SwimEntry, type MemberState } from './member.ts'
 import type { Alive } from './wire/messages.ts'
 import type { Suspicion } from './suspicion.ts'
 
@@ -10,32 +10,32 @@ import type { Suspicion } from './suspicion.ts'
 export interface SwimTable {
   /** Number of entries, including this node and the members that are dead or have left. */
   readonly size: number
-  get(name: string): MemberEntry | undefined
-  all(): IterableIterator<MemberEntry>
+  get(name: string): SwimEntry | undefined
+  all(): IterableIterator<SwimEntry>
   /**
    * Adds a member with a new name. Its state is `dead` until the caller changes it. Its place
    * in the probe order is random, so that not all nodes probe it at the same time.
    */
-  add(info: MemberInfo, nowMs: number): MemberEntry
+  add(info: MemberInfo, nowMs: number): SwimEntry
   /**
    * Returns the next target in probe order. At the end of each round, removes reapable
    * members.
    */
   nextToProbe(
-    isTarget: (member: MemberEntry) => boolean,
-    isReapable: (member: MemberEntry) => boolean,
-  ): MemberEntry | undefined
+    isTarget: (member: SwimEntry) => boolean,
+    isReapable: (member: SwimEntry) => boolean,
+  ): SwimEntry | undefined
   /**
    * Returns up to `count` random members for which `isWanted` is true. Can return fewer than
    * there are: as in Go's memberlist, it gives up after `3 * size` random draws.
    */
-  randomMembers(count: number, isWanted: (member: MemberEntry) => boolean): MemberEntry[]
+  randomMembers(count: number, isWanted: (member: SwimEntry) => boolean): SwimEntry[]
 }
 
 /** The table of a real agent, with one object for each entry. */
 export class PlainTable implements SwimTable {
-  readonly #byName = new Map<string, MemberEntry>()
-  #probeList: MemberEntry[] = []
+  readonly #byName = new Map<string, SwimEntry>()
+  #probeList: SwimEntry[] = []
   #probeIndex = 0
   readonly #random: Random
 
@@ -47,29 +47,29 @@ export class PlainTable implements SwimTable {
     return this.#byName.size
   }
 
-  get(name: string): MemberEntry | undefined {
+  get(name: string): SwimEntry | undefined {
     return this.#byName.get(name)
   }
 
-  all(): IterableIterator<MemberEntry> {
+  all(): IterableIterator<SwimEntry> {
     return this.#byName.values()
   }
 
-  add(info: MemberInfo, nowMs: number): MemberEntry {
+  add(info: MemberInfo, nowMs: number): SwimEntry {
     const member = new PlainEntry(info, nowMs)
     this.#byName.set(member.name, member)
     // Swap the new member with a random one.
     const last = this.#probeList.push(member) - 1
     const index = this.#random.below(last + 1)
-    this.#probeList[last] = this.#probeList[index] as MemberEntry
+    this.#probeList[last] = this.#probeList[index] as SwimEntry
     this.#probeList[index] = member
     return member
   }
 
   nextToProbe(
-    isTarget: (member: MemberEntry) => boolean,
-    isReapable: (member: MemberEntry) => boolean,
-  ): MemberEntry | undefined {
+    isTarget: (member: SwimEntry) => boolean,
+    isReapable: (member: SwimEntry) => boolean,
+  ): SwimEntry | undefined {
     // `<=`, because the start of a new round also counts as a try.
     for (let tries = 0; tries <= this.#probeList.length; tries++) {
       const candidate = this.#probeList[this.#probeIndex++]
@@ -79,22 +79,22 @@ export class PlainTable implements SwimTable {
     return undefined
   }
 
-  randomMembers(count: number, isWanted: (member: MemberEntry) => boolean): MemberEntry[] {
+  randomMembers(count: number, isWanted: (member: SwimEntry) => boolean): SwimEntry[] {
     const all = this.#probeList
     const isSmall = all.length < 3 * count
     if (isSmall) {
       const shuffled = shuffle([...all], this.#random)
       return shuffled.filter(isWanted).slice(0, count)
     }
-    const chosen: MemberEntry[] = []
+    const chosen: SwimEntry[] = []
     for (let draw = 0; draw < 3 * all.length && chosen.length < count; draw++) {
-      const member = all[this.#random.below(all.length)] as MemberEntry
+      const member = all[this.#random.below(all.length)] as SwimEntry
       if (!chosen.includes(member) && isWanted(member)) chosen.push(member)
     }
     return chosen
   }
 
-  #startRound(isReapable: (member: MemberEntry) => boolean): void {
+  #startRound(isReapable: (member: SwimEntry) => boolean): void {
     for (const member of this.#probeList) if (isReapable(member)) this.#byName.delete(member.name)
     const remaining = this.#probeList.filter(member => this.#byName.has(member.name))
     this.#probeList = shuffle(remaining, this.#random)
@@ -102,7 +102,7 @@ export class PlainTable implements SwimTable {
   }
 }
 
-class PlainEntry extends MemberInfoGetters implements MemberEntry {
+class PlainEntry extends MemberInfoGetters implements SwimEntry {
   info: MemberInfo
   incarnation = 0
   state: MemberState = 'dead'

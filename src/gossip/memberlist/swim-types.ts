@@ -14,7 +14,7 @@ export interface OutgoingPacket {
 }
 
 /** An action that `Swim` wants its driver to carry out. */
-export type Effect =
+export type SwimEffect =
   | ({ readonly kind: 'send' } & OutgoingPacket)
   /** Send this ping over TCP. If it is acked, call `Swim.handleStreamAck`. */
   | {

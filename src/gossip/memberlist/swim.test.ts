@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Address, ipToBytes, seededRandom } from '../../base/tools/index.ts'
-import type { Effect, Delegate } from './swim-types.ts'
+import type { SwimEffect, Delegate } from './swim-types.ts'
 import { META_BYTES_MAX } from './member.ts'
 import {
   type Alive,
@@ -35,7 +35,7 @@ const addressOf = (number: number): Address => ({ ip: `10.0.0.${number}`, port: 
 class TestNode {
   readonly swim: Swim
   nowMs = 0
-  effects: Effect[] = []
+  effects: SwimEffect[] = []
 
   constructor(
     members = 1,
@@ -54,7 +54,7 @@ class TestNode {
     for (let number = 2; number <= members; number++) this.receive(alive(number))
   }
 
-  receive(message: PacketMessage, from = addressOf(9)): Effect[] {
+  receive(message: PacketMessage, from = addressOf(9)): SwimEffect[] {
     return this.#keep(this.swim.receive([encodeMessage(message)], from, this.nowMs))
   }
 
@@ -67,9 +67,9 @@ class TestNode {
     return merged
   }
 
-  run(forMs: number): Effect[] {
+  run(forMs: number): SwimEffect[] {
     const untilMs = this.nowMs + forMs
-    const all: Effect[] = []
+    const all: SwimEffect[] = []
     for (
       let due = this.swim.nextTickMs();
       due !== undefined && due <= untilMs;
@@ -86,7 +86,7 @@ class TestNode {
     return this.swim.member(name)?.state
   }
 
-  #keep(effects: Effect[]): Effect[] {
+  #keep(effects: SwimEffect[]): SwimEffect[] {
     this.effects.push(...effects)
     return effects
   }
@@ -102,12 +102,12 @@ function entry(number: number, state: number, more: Partial<PushPullNode> = {}):
   return { name: `m${number}`, addr, port: 7946, meta, incarnation: 1, state, vsn, ...more }
 }
 
-const sent = (effects: readonly Effect[]) =>
+const sent = (effects: readonly SwimEffect[]) =>
   effects.flatMap(effect =>
     effect.kind === 'send' ? [{ to: effect.to, messages: effect.parts.map(decodeMessage) }] : [],
   )
-const messages = (effects: readonly Effect[]) => sent(effects).flatMap(packet => packet.messages)
-const changes = (effects: readonly Effect[]) =>
+const messages = (effects: readonly SwimEffect[]) => sent(effects).flatMap(packet => packet.messages)
+const changes = (effects: readonly SwimEffect[]) =>
   effects.flatMap(effect =>
     effect.kind === 'changed' ? [`${effect.change} ${effect.member.name}`] : [],
   )

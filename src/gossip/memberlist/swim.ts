@@ -2,7 +2,7 @@ import { type Address, ipFromBytes, type Random } from '../../base/tools/index.t
 import { type QueuedTimer, TimerQueue } from './timer-queue.ts'
 import { Awareness } from './awareness.ts'
 import { BroadcastQueue } from './broadcast-queue.ts'
-import type { Effect, Delegate, SwimConfig } from './swim-types.ts'
+import type { SwimEffect, Delegate, SwimConfig } from './swim-types.ts'
 import { addressOf, type MemberInfo, isUp, type Member } from './member.ts'
 import { type SwimTable, PlainTable } from './swim-table.ts'
 import { leaveMessage, Membership, type SwimContext } from './membership.ts'
@@ -67,7 +67,7 @@ export class Swim {
   readonly #sender: Sender
   readonly #failureDetector: FailureDetector
   readonly #context: SwimContext
-  #effects: Effect[] = []
+  #effects: SwimEffect[] = []
   /** Grows by whole intervals, also after a time in which there was nothing to send. */
   #nextGossipAtMs: number
   #gossipTimer: QueuedTimer | undefined
@@ -135,7 +135,7 @@ export class Swim {
   }
 
   /** Handles the messages of one packet. Invalid ones are dropped. */
-  receive(parts: readonly Uint8Array[], from: Address, nowMs: number): Effect[] {
+  receive(parts: readonly Uint8Array[], from: Address, nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     for (const part of parts) {
       const message = this.#decode(part)
@@ -145,7 +145,7 @@ export class Swim {
   }
 
   /** Runs all timers that are due. Safe to call early, late or twice. */
-  tick(nowMs: number): Effect[] {
+  tick(nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     const dueMs = this.#timers.nextMs()
     // A floating-point error can make `atMs` slightly less than `dueMs`, although the timer is
@@ -178,7 +178,7 @@ export class Swim {
     this.#failureDetector.handleStreamAck(seqNo)
   }
 
-  handleSendError(node: string, nowMs: number): Effect[] {
+  handleSendError(node: string, nowMs: number): SwimEffect[] {
     this.#failureDetector.handleSendError(node, this.#advance(nowMs))
     return this.#takeEffects()
   }
@@ -192,7 +192,7 @@ export class Swim {
    * Applies the peer's message of a push/pull.
    * @returns `refused`: the error if the lists are incompatible. Then nothing was applied
    */
-  merge(list: PushPull, nowMs: number): { effects: Effect[]; refused?: string } {
+  merge(list: PushPull, nowMs: number): { effects: SwimEffect[]; refused?: string } {
     const atMs = this.#advance(nowMs)
     const refused = incompatibilityError(list.nodes, () => this.#table.all())
     if (refused !== undefined) return { effects: this.#takeEffects(), refused }
@@ -210,7 +210,7 @@ export class Swim {
     directTo: readonly string[],
     updateNumber: number,
     nowMs: number,
-  ): Effect[] {
+  ): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     // The alive message with the new metadata would undo the leave.
     if (this.#membership.isLeaving) return [{ kind: 'announced', updateNumber }]
@@ -223,20 +223,20 @@ export class Swim {
     return this.#takeEffects()
   }
 
-  sendUserUntilAcked(names: readonly string[], body: Uint8Array, nowMs: number): Effect[] {
+  sendUserUntilAcked(names: readonly string[], body: Uint8Array, nowMs: number): SwimEffect[] {
     this.#sendUntilAcked(names, () => ({ type: 'user', body }), this.#advance(nowMs))
     return this.#takeEffects()
   }
 
   /** Pings a failed member. If it answers, joins it with a push/pull, which costs more. */
-  pingFailedMember(node: string, to: Address, nowMs: number): Effect[] {
+  pingFailedMember(node: string, to: Address, nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     const onAck = () => void this.#effects.push({ kind: 'push-pull', peer: to, join: true, node })
     if (!this.#membership.isLeaving) this.#failureDetector.pingOnce(node, to, atMs, { onAck })
     return this.#takeEffects()
   }
 
-  pingMember(node: string, nowMs: number): Effect[] {
+  pingMember(node: string, nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     const member = this.#table.get(node)
     const isOther = member !== undefined && !this.#membership.isLocal(member)
@@ -249,7 +249,7 @@ export class Swim {
    * Gossips that this node leaves, and then emits the effect `left`. The node still answers
    * pings until it stops, but no longer refutes suspicions.
    */
-  leave(nowMs: number): Effect[] {
+  leave(nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     const isAlone = this.#isAlone()
     this.#membership.leave(atMs)
@@ -271,7 +271,7 @@ export class Swim {
     return true
   }
 
-  #takeEffects(): Effect[] {
+  #takeEffects(): SwimEffect[] {
     this.#setGossipTimer() // there may be new messages to gossip
     const effects = this.#effects
     this.#effects = []

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/index.ts'
 import { seededRandom } from '../../base/tools/index.ts'
-import { type Attempt, copyLog } from './copy-log.ts'
+import { type CopyAttempt, copyLog } from './copy-log.ts'
 import { MemoryLog } from './memory-log.ts'
 import type { LogSink } from './sink.ts'
 
@@ -14,7 +14,7 @@ function startCopy(before: (signal: AbortSignal) => unknown) {
     await before(signal)
     written.push(...lines.map(({ text }) => text))
   }
-  const onAttempt = (attempt: Attempt) => 'problem' in attempt && failures.add(attempt.problem)
+  const onAttempt = (attempt: CopyAttempt) => 'problem' in attempt && failures.add(attempt.problem)
   const copy = { source, sink: { name: 'test', write }, after: '', onAttempt }
   const ended = copyLog(copy, clock, stop.signal)
   const pass = async (ms: number) => {

@@ -17,7 +17,7 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   /** Keeps the position for the next agent, when the sink has the lines before it. It must not reject. */
   readonly savePosition?: (position: string) => Promise<void>
   /** The listener for each attempt to copy a page, also an empty one. */
-  readonly onAttempt: (attempt: Attempt) => void
+  readonly onAttempt: (attempt: CopyAttempt) => void
   /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
   readonly random?: Random
   /** The time for one write. Default: 10 s. */
@@ -26,7 +26,7 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   readonly timeUp?: AbortSignal
 }
 
-export type Attempt =
+export type CopyAttempt =
   | { readonly problem: string }
   | { readonly count: number; readonly rejected: Rejected | undefined }
 

@@ -9,13 +9,13 @@
 /** Loads the code of shipping. A host without a sink never needs it. */
 export const loadShipper = async () => (await import('./shipping/drivers/shipper.ts')).Shipper
 
-export { type Attempt, copyLog } from './copy-log.ts'
+export { type CopyAttempt, copyLog } from './copy-log.ts'
 export { type KeptLines, LogTail } from './drivers/log-tail.ts'
 export {
   ACCESS_LOG,
   deleteOldLogs,
   logNames,
-  type LogPage,
+  type ServiceLogPage,
   type LogQuery,
   readLogs,
   serviceOf,

@@ -3,7 +3,7 @@ export const LINE_BYTES_MAX = 16_384
 
 const LF = 0x0a
 
-export interface Line {
+export interface OutputLine {
   /** The line without its end, which is LF or CRLF. Invalid UTF-8 is replaced by U+FFFD. */
   readonly text: string
   /** Length in the file, with the line end. */
@@ -42,8 +42,8 @@ export class LineSplitter {
 }
 
 /** Returns all lines except an unfinished last one. */
-export function splitLines(bytes: Buffer): Line[] {
-  const lines: Line[] = []
+export function splitLines(bytes: Buffer): OutputLine[] {
+  const lines: OutputLine[] = []
   let rest = bytes
   while (rest.length > 0) {
     const newline = rest.subarray(0, LINE_BYTES_MAX + 1).indexOf(LF)

@@ -2,7 +2,7 @@ import { explainingLine, quoteOf } from './explaining-line.ts'
 import type { ServiceReason } from './reason.ts'
 
 /** An end of a service that nobody asked for. */
-export interface Failure {
+export interface ServiceFailure {
   readonly reason: ServiceReason
   /** The lines around the one that explains the failure, or else the last ones. */
   readonly lines: readonly string[]
@@ -16,7 +16,7 @@ const LINES_BEFORE = 4
 const CARRIAGE_RETURN = /(?:\\r['’]|\^M|\r)+: /
 
 /** @param output the last output of the instance that failed */
-export function describeFailure(reason: ServiceReason, output: readonly string[]): Failure {
+export function describeFailure(reason: ServiceReason, output: readonly string[]): ServiceFailure {
   const index = explainingLine(output, reason)
   const lines = linesAround(output, index)
   if (index === undefined) return { reason, lines }

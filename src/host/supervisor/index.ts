@@ -7,7 +7,7 @@
  * run, and `steps.ts` which service starts or stops next. `service-core.ts` is the state machine of one
  * service. `runtime.ts` is the interface to processes and containers.
  */
-export type { LogPage, LogQuery } from '../logs/index.ts'
+export type { ServiceLogPage, LogQuery } from '../logs/index.ts'
 export { watchMemoryLimits } from './drivers/memory-limits.ts'
 export { checkReadiness } from './drivers/readiness.ts'
 export type { ReleaseRun } from './drivers/release-run.ts'

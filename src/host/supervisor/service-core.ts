@@ -1,6 +1,6 @@
 import type { Random } from '../../base/tools/index.ts'
 import { isFinal, isSuccess } from './ends.ts'
-import { describeFailure, type Failure } from './failure.ts'
+import { describeFailure, type ServiceFailure } from './failure.ts'
 import { RestartPolicy } from './restart-policy.ts'
 import type { ReadyAdvice, ServiceReason } from './reason.ts'
 import { readinessOf, saysWhenReady, type ServiceSpec } from './spec.ts'
@@ -58,7 +58,7 @@ export class ServiceCore {
   readonly #policy: RestartPolicy
   #state: ServiceState = 'stopped'
   #reason: ServiceReason | undefined
-  #failure: Failure | undefined
+  #failure: ServiceFailure | undefined
   #restarts = 0
   #startedAtMs = 0
   #isRunning = false
@@ -94,7 +94,7 @@ export class ServiceCore {
   }
 
   /** The last failure, also if the service runs again. */
-  get failure(): Failure | undefined {
+  get failure(): ServiceFailure | undefined {
     return this.#failure
   }
 

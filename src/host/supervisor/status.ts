@@ -1,4 +1,4 @@
-import type { Failure } from './failure.ts'
+import type { ServiceFailure } from './failure.ts'
 import type { CheckLimit, ServiceReason } from './reason.ts'
 import type { MemoryUse, ReplaceCause } from './replacement.ts'
 import type { Instance } from './runtime.ts'
@@ -49,7 +49,7 @@ export interface ServiceStatus {
   /** The last 20 lines of this instance, or of the last one if none runs. */
   readonly lastLines: readonly string[]
   /** The last failure, also if the service runs again. */
-  readonly failure: Failure | undefined
+  readonly failure: ServiceFailure | undefined
   /** True if the service has a command `release` in the configuration. */
   readonly hasRelease?: boolean
   /** Set if the last readiness check has passed, but has seen no page. */

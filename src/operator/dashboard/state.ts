@@ -35,12 +35,12 @@ export const wantedMs = signal<number>()
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
 /** The view below the summary. `site` is the name of a pool. Empty: the overview. */
-export interface Place {
+export interface PagePlace {
   readonly site?: string | undefined
   readonly view?: 'hosts' | undefined
 }
 
-export const place = signal<Place>({})
+export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
 export const charts = signal<{ readonly answer?: MetricHistory; readonly error?: string }>({})

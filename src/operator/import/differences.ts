@@ -6,9 +6,9 @@ import { groupBy } from '../../base/tools/index.ts'
  * - `behaviour`: they do something else, or nobody knows. The operator must accept this.
  * - `refused`: the result could not work. Nobody can accept this.
  */
-export type Effect = 'none' | 'behaviour' | 'refused'
+export type ImportEffect = 'none' | 'behaviour' | 'refused'
 
-export interface Difference {
+export interface ImportDifference {
   readonly path: string
   /** Undefined if the difference is about the whole file, or about a line that is missing. */
   readonly line: number | undefined
@@ -16,11 +16,11 @@ export interface Difference {
   readonly text: string
   /** Says what is different, and what to do. Lines with the same advice are printed together. */
   readonly advice: string
-  readonly effect: Effect
+  readonly effect: ImportEffect
 }
 
 /** The worst comes last, so that it stays on the screen. */
-const HEADINGS: Readonly<Record<Effect, string>> = {
+const HEADINGS: Readonly<Record<ImportEffect, string>> = {
   none: 'Good to know:',
   behaviour: 'This changes what happens:',
   refused: 'Muster cannot take this over:',
@@ -29,10 +29,10 @@ const HEADINGS: Readonly<Record<Effect, string>> = {
 const TEXT_CHARS_MAX = 100
 
 /** Lists the differences for people: by effect, and each advice once, below its lines. */
-export function differencesText(differences: readonly Difference[]): string {
+export function differencesText(differences: readonly ImportDifference[]): string {
   const byEffect = groupBy(differences, ({ effect }) => effect)
   const parts = Object.entries(HEADINGS).flatMap(([effect, heading]) => {
-    const groups = groupBy(byEffect.get(effect as Effect) ?? [], ({ advice }) => advice)
+    const groups = groupBy(byEffect.get(effect as ImportEffect) ?? [], ({ advice }) => advice)
     const texts = [...groups].map(([advice, group]) => `${linesOf(group)}\n    ${advice}`)
     return texts.length === 0 ? [] : [`${heading}\n${texts.join('\n')}\n`]
   })
@@ -41,10 +41,10 @@ export function differencesText(differences: readonly Difference[]): string {
 
 /** Returns the last sentence of an import that must write nothing. Undefined if it may go on. */
 export function obstacleIn(
-  differences: readonly Difference[],
+  differences: readonly ImportDifference[],
   isAccepted: boolean,
 ): string | undefined {
-  const has = (wanted: Effect) => differences.some(({ effect }) => effect === wanted)
+  const has = (wanted: ImportEffect) => differences.some(({ effect }) => effect === wanted)
   if (has('refused'))
     return 'Nothing was written. Correct what Muster cannot take over, then import it again'
   if (has('behaviour') && !isAccepted)
@@ -53,11 +53,11 @@ export function obstacleIn(
 }
 
 /** Such as `web.service:7`. */
-export function placeOf({ path, line }: Pick<Difference, 'path' | 'line'>): string {
+export function placeOf({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
   return line === undefined ? path : `${path}:${line}`
 }
 
-function linesOf(group: readonly Difference[]): string {
+function linesOf(group: readonly ImportDifference[]): string {
   const lines = group.map(difference => {
     const { text } = difference
     const short = text.length > TEXT_CHARS_MAX ? `${text.slice(0, TEXT_CHARS_MAX)}…` : text

@@ -1,5 +1,5 @@
 import { type Account, MusterError } from '../../base/tools/index.ts'
-import type { Difference } from './differences.ts'
+import type { ImportDifference } from './differences.ts'
 
 export interface SourceFile {
   readonly path: string
@@ -7,7 +7,7 @@ export interface SourceFile {
 }
 
 /** The host on which the other programs run. */
-export interface Host {
+export interface ImportHost {
   readonly name: string
   /** @returns undefined if it is missing. @throws ImportError if it cannot be read */
   readFile(path: string): string | undefined
@@ -27,7 +27,7 @@ export interface Host {
 }
 
 /** Settings of one pool or service, as they are written in `muster.yaml`. */
-export type Settings = Readonly<Record<string, unknown>>
+export type ImportedSettings = Readonly<Record<string, unknown>>
 
 /** The result of an import: what files of other programs become in Muster. */
 export interface Imported {
@@ -38,15 +38,15 @@ export interface Imported {
    * @param output of `haproxy -c` for the template, rendered with one member in each pool
    * @param name the rendered file's name in `output`
    */
-  readonly explain?: (output: string, name: string) => Difference[]
-  readonly pools?: ReadonlyMap<string, Settings>
-  readonly services?: ReadonlyMap<string, Settings>
+  readonly explain?: (output: string, name: string) => ImportDifference[]
+  readonly pools?: ReadonlyMap<string, ImportedSettings>
+  readonly services?: ReadonlyMap<string, ImportedSettings>
   /** Values of variables that are a part of a command now. They are never printed. */
   readonly secrets?: readonly string[]
   /** The commands that end the old program before the agent starts. */
   readonly stopCommands?: readonly string[]
   /** Each line that is not carried over with the same meaning. */
-  readonly differences?: readonly Difference[]
+  readonly differences?: readonly ImportDifference[]
 }
 
 /** Muster cannot take over a file. The message names the line. Nothing was written. */

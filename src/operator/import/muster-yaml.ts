@@ -1,7 +1,7 @@
 import { type Document, isCollection, isMap, isPair, isSeq, parseDocument, visit } from 'yaml'
 import { hideSecrets, isSecretSetting, toOneLine } from '../../base/tools/index.ts'
-import { type Difference, placeOf } from './differences.ts'
-import { ImportError, type Imported, type Settings } from './imported.ts'
+import { type ImportDifference, placeOf } from './differences.ts'
+import { ImportError, type Imported, type ImportedSettings } from './imported.ts'
 
 export interface YamlOptions {
   /** For error messages. */
@@ -48,7 +48,7 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
   }
   if (options.join !== undefined) add('cluster', 'join', options.join)
   if (options.key !== undefined) document.setIn(['cluster', 'encrypt'], options.key)
-  for (const { pools, services = new Map<string, Settings>(), differences = [] } of imported) {
+  for (const { pools, services = new Map<string, ImportedSettings>(), differences = [] } of imported) {
     if (pools !== undefined) {
       if (options.balancerKey) document.setIn(['cluster', 'balancer_key'], options.balancerKey)
       add('balancer', 'template', options.template)
@@ -93,7 +93,7 @@ cluster:${example}
 `
 }
 
-function commentFor(settings: Settings, differences: readonly Difference[]): string {
+function commentFor(settings: ImportedSettings, differences: readonly ImportDifference[]): string {
   const hasNoPool = settings['port'] !== undefined && settings['pool'] === undefined
   return [
     ...differences
@@ -104,10 +104,10 @@ function commentFor(settings: Settings, differences: readonly Difference[]): str
 }
 
 /** Leaves out what is undefined or empty, also inside `restart` and `stop`. */
-function withoutEmpty(settings: Settings): Settings {
+function withoutEmpty(settings: ImportedSettings): ImportedSettings {
   const entries = Object.entries(settings).map(([key, value]) => [
     key,
-    /^(restart|stop)$/.test(key) ? withoutEmpty(value as Settings) : value,
+    /^(restart|stop)$/.test(key) ? withoutEmpty(value as ImportedSettings) : value,
   ])
   return Object.fromEntries(
     entries.filter(([, value]) => !/^(\{\}|\[\])$/.test(JSON.stringify(value ?? {}))),

@@ -4,7 +4,7 @@ import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
 import type { Demand } from './demand.ts'
 import type { Counts, OwnCounts } from './own-counts.ts'
-import { type Advice, ScalingRule, type Second } from './rule.ts'
+import { type Recommendation, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
@@ -23,7 +23,7 @@ export class PoolScaler {
   pool: ScaledPool
   readonly #rule = new ScalingRule()
   /** Undefined before the first second. */
-  #advice: Advice | undefined
+  #advice: Recommendation | undefined
   #seconds = 0
   #usedAt = Number.NEGATIVE_INFINITY
   #askedAt = Number.NEGATIVE_INFINITY

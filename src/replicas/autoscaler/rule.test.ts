@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest'
 import { duringDeploy } from './demand.ts'
 import { seededRandom } from '../../base/tools/index.ts'
-import { type Advice, type RuleSettings, ScalingRule, type Second } from './rule.ts'
+import { type Recommendation, type RuleSettings, ScalingRule, type Second } from './rule.ts'
 
 const START_SECONDS = 10
 const TIMEOUT_SECONDS = 10
@@ -24,7 +24,7 @@ class Site {
   burnSeconds = 0
   more: Partial<Second> = {}
   settings: RuleSettings
-  advice!: Advice
+  advice!: Recommendation
   readonly rule = new ScalingRule()
   readonly #hasWorkers: boolean
   readonly #random = seededRandom(1)

@@ -44,7 +44,7 @@ export interface Second {
   readonly isDeploying?: boolean
 }
 
-export type Advice = Omit<Demand, 'pool' | 'service'>
+export type Recommendation = Omit<Demand, 'pool' | 'service'>
 
 /** The window of the arrival rate. Arrivals show a rise and its size at once, but processor time stops at 100 %. */
 const RATE_SECONDS = 5
@@ -101,7 +101,7 @@ export class ScalingRule {
     this.#wanted = Math.max(this.#wanted, replicas)
   }
 
-  step(second: Second, settings: RuleSettings): Advice {
+  step(second: Second, settings: RuleSettings): Recommendation {
     const sample = sampleOf(second, settings)
     this.#samples = [...this.#samples, sample].slice(-FULL_SECONDS)
     const mean = meanOf(this.#samples, RATE_SECONDS)

@@ -21,7 +21,7 @@ import {
 import { type Clock, messageOf, sleep } from '../../base/tools/index.ts'
 
 /** A service on one host. */
-export interface Target {
+export interface DeployTarget {
   readonly clock: Clock
   readonly service: string
   /** Sends a request to the agent of that host. */
@@ -36,7 +36,7 @@ export interface Target {
  * Lets a command reach a host through the socket of its own agent.
  * @param node default: the agent's own host
  */
-export function askThrough(socket: string, node: string | undefined): Target['ask'] {
+export function askThrough(socket: string, node: string | undefined): DeployTarget['ask'] {
   return (endpoint, request, signal) =>
     apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }
@@ -60,7 +60,7 @@ const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent'
  * @param onProgress gets each new sentence about what is still missing
  */
 export async function waitForRollout(
-  target: Target,
+  target: DeployTarget,
   signal: AbortSignal,
   onProgress: (sentence: string) => void = () => undefined,
 ): Promise<RolloutOutcome> {
@@ -78,7 +78,10 @@ export async function waitForRollout(
   }
 }
 
-async function rolloutOrSilence({ ask, service }: Target, signal: AbortSignal): Promise<RolloutReport> {
+async function rolloutOrSilence(
+  { ask, service }: DeployTarget,
+  signal: AbortSignal,
+): Promise<RolloutReport> {
   try {
     return await ask('GET /v1/rollout', { service }, signal)
   } catch (failure) {
@@ -104,7 +107,7 @@ interface ReleaseOptions {
  * @throws the API's error if the command does not begin
  */
 export async function runRelease(
-  target: Target,
+  target: DeployTarget,
   options: ReleaseOptions,
 ): Promise<'done' | 'failed' | 'unknown'> {
   const { service } = target
@@ -124,7 +127,7 @@ export async function runRelease(
 }
 
 async function followRelease(
-  { ask, clock }: Target,
+  { ask, clock }: DeployTarget,
   id: string,
   { interrupt, signal, onEvent }: ReleaseOptions,
 ): Promise<ReleaseReport> {

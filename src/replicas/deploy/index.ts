@@ -9,7 +9,7 @@
  * a restart is. With `scale`, `scaled-restarts.ts` gets the image and notes the host's version.
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
-export type { Hosts } from './hosts.ts'
+export type { DeployHosts } from './hosts.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
 export { rolloutOf } from './rollout.ts'
 export { ScaledRestarts } from './scaled-restarts.ts'

@@ -7,7 +7,7 @@ import {
 } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
 import type { CompleteDeploys } from '../scheduler/index.ts'
-import type { Hosts } from './hosts.ts'
+import type { DeployHosts } from './hosts.ts'
 import { type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
 import { progressOf, ProgressReporter } from './progress.ts'
 import { DeployRecord, type DeployState } from './record.ts'
@@ -16,7 +16,7 @@ import { DeployRun } from './run.ts'
 
 interface JobsDeps {
   readonly node: string
-  readonly hosts: Hosts
+  readonly hosts: DeployHosts
   readonly clock: Clock
   readonly log: Log
   readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>

@@ -4,7 +4,7 @@ import { isBalancer, poolsIn, localReplicasIn } from '../../cluster/tags/index.t
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { spreadOf } from '../placement/index.ts'
 import { nextDeployNumber } from '../scheduler/index.ts'
-import type { Hosts, Member } from './hosts.ts'
+import type { DeployHosts, DeployMember } from './hosts.ts'
 
 /** An operator's wish to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
@@ -43,7 +43,7 @@ export interface LostHost {
 }
 
 interface ObservedRing {
-  readonly members: readonly Member[]
+  readonly members: readonly DeployMember[]
   /** The status of each alive member that has answered, by its name. */
   readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
 }
@@ -56,7 +56,7 @@ const WATCH_MS = 10_000
  * @throws the error of an agent that does not answer, and has a pool or the service's tag `scale.<name>`
  */
 export async function observeRing(
-  hosts: Hosts,
+  hosts: DeployHosts,
   service: string,
   signal: AbortSignal,
 ): Promise<ObservedRing> {
@@ -121,7 +121,10 @@ export function planDeploy(
 }
 
 /** Tells which host should take a replica from another one, and whether replicas start or stop now. */
-export function spreadAmong(service: string, members: readonly Member[]): ReturnType<typeof spreadOf> {
+export function spreadAmong(
+  service: string,
+  members: readonly DeployMember[],
+): ReturnType<typeof spreadOf> {
   const alive = members.filter(({ status }) => status === 'alive')
   return spreadOf(
     service,
@@ -141,7 +144,10 @@ function lastCanaryHost(
 }
 
 /** Returns the local replicas of a service by their host. */
-function localReplicasByHost(service: string, members: readonly Member[]): Map<string, LocalReplicas> {
+function localReplicasByHost(
+  service: string,
+  members: readonly DeployMember[],
+): Map<string, LocalReplicas> {
   return new Map(
     members.flatMap(({ name, tags }) => {
       const local = localReplicasIn(tags).get(service)

@@ -2,13 +2,13 @@
 import { setMaxListeners } from 'node:events'
 import { type Clock, joinNames, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import { skipsRelease } from './client.ts'
-import type { Hosts } from './hosts.ts'
+import type { DeployHosts } from './hosts.ts'
 import type { DeployState } from './record.ts'
 import type { DeployProgress, ReportedDeploys } from './reported-deploys.ts'
 
 interface ProgressDeps {
   readonly node: string
-  readonly hosts: Pick<Hosts, 'ask'>
+  readonly hosts: Pick<DeployHosts, 'ask'>
   readonly log: Log
   readonly clock: Clock
   /** This agent's own list of deploys. It gets the progress directly, so its history has the deploy, and a stop needs no balancer. */

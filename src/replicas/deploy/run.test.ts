@@ -4,7 +4,7 @@ import { VirtualClock } from '../../../test/support/index.ts'
 import { type AskPeer, PeerUnreachableError, RefusedError } from '../../cluster/api/index.ts'
 import { Listeners, silentLog } from '../../base/tools/index.ts'
 import { collectReplies } from '../../cluster/peers/index.ts'
-import type { Hosts } from './hosts.ts'
+import type { DeployHosts } from './hosts.ts'
 import type { DeployPlan } from './plan.ts'
 import { DeployRecord } from './record.ts'
 import { DeployRun } from './run.ts'
@@ -49,7 +49,7 @@ class FakeRing {
     this.#listeners.notify()
   }
 
-  hosts(): Hosts {
+  hosts(): DeployHosts {
     const ask = (async (
       node: string,
       endpoint: string,

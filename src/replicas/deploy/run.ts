@@ -8,15 +8,15 @@ import {
   type RolloutOutcome,
 } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
-import { isSilence, STALL_TIMEOUT_MS, runRelease, type Target, waitForRollout } from './client.ts'
-import { type HostLoss, type Hosts, watchForLoss } from './hosts.ts'
+import { isSilence, STALL_TIMEOUT_MS, runRelease, type DeployTarget, waitForRollout } from './client.ts'
+import { type HostLoss, type DeployHosts, watchForLoss } from './hosts.ts'
 import { type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 import { watchNewVersion } from './watch.ts'
 
 interface RunDeps {
-  readonly hosts: Hosts
+  readonly hosts: DeployHosts
   readonly clock: Clock
   readonly log: Log
   readonly record: DeployRecord
@@ -328,9 +328,9 @@ export class DeployRun {
     return { service: this.#deps.record.state.service, state, sentence, why: { code }, output: [] }
   }
 
-  #target(node: string): Target {
+  #target(node: string): DeployTarget {
     const { hosts, clock, record } = this.#deps
-    const ask: Target['ask'] = (endpoint, request, signal) =>
+    const ask: DeployTarget['ask'] = (endpoint, request, signal) =>
       hosts.ask(node, endpoint, request, { signal })
     return { ask, clock, service: record.state.service }
   }

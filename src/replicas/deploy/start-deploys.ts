@@ -2,7 +2,7 @@ import type { Handlers } from '../../cluster/api/index.ts'
 import { type Clock, type Log, type Scope, StateFile } from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { CompleteDeploys } from '../scheduler/index.ts'
-import type { Hosts } from './hosts.ts'
+import type { DeployHosts } from './hosts.ts'
 import { DeployJobs } from './jobs.ts'
 import { SavedDeploys } from './record.ts'
 import { Releases, type ReleasesDeps } from './releases.ts'
@@ -12,7 +12,7 @@ interface DeploysDeps extends ReleasesDeps {
   readonly clock: Clock
   readonly log: Log
   readonly eventLog: Pick<EventLog, 'append'>
-  readonly hosts: Hosts
+  readonly hosts: DeployHosts
   readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
   /** The file that keeps how far the last deploys have come. */
   readonly path: string

@@ -1,6 +1,6 @@
 import type { RolloutOutcome, TrafficReport } from '../../cluster/api/index.ts'
 import { sleep } from '../../base/tools/index.ts'
-import { type Target, waitForRollout } from './client.ts'
+import { type DeployTarget, waitForRollout } from './client.ts'
 
 const POLL_MS = 1_000
 /** A new version is bad if at least this many requests fail, and this share of them. */
@@ -20,7 +20,7 @@ const REPLACED =
  * @returns the last outcome, and a sentence if the version is bad although it runs
  */
 export async function watchNewVersion(
-  target: Target,
+  target: DeployTarget,
   before: RolloutOutcome,
   watchMs: number,
   signal: AbortSignal,

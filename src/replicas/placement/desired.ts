@@ -1,5 +1,5 @@
 import { REPLICAS_MAX } from '../../base/tools/index.ts'
-import type { BalancerView, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
+import type { BalancerAnnouncement, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 interface DesiredSources {
   /** The number from `muster scale`. */
@@ -7,7 +7,7 @@ interface DesiredSources {
   /** The service's local replicas on all living hosts. */
   readonly locals: readonly Pick<LocalReplicas, 'min' | 'max' | 'pool' | 'desired' | 'isSettling'>[]
   /** The views of all living balancers. */
-  readonly balancers: readonly Pick<BalancerView, 'wanted'>[]
+  readonly balancers: readonly Pick<BalancerAnnouncement, 'wanted'>[]
 }
 
 /**

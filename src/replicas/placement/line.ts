@@ -3,7 +3,7 @@ import { sumOf } from '../../base/tools/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** A living host of one service. */
-export interface Host {
+export interface PlacementHost {
   readonly name: string
   readonly local: LocalReplicas
   /** The host's replicas of all other services. */
@@ -14,7 +14,7 @@ export interface Host {
 export function hostOf(
   service: string,
   { name, locals }: Pick<Peer, 'name' | 'locals'>,
-): Host | undefined {
+): PlacementHost | undefined {
   const local = locals.get(service)
   return (
     local && {
@@ -31,7 +31,7 @@ export function leaveRankOf({ isDrained, isOutdated }: LocalReplicas): number {
 }
 
 export function total(
-  hosts: readonly Host[],
+  hosts: readonly PlacementHost[],
   field: 'serving' | 'starting' | 'failed' | 'marked',
 ): number {
   return sumOf(hosts, host => host.local[field])
@@ -43,7 +43,7 @@ export function total(
  */
 export function dealStarts(
   service: string,
-  hosts: readonly Host[],
+  hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
   return deal(hosts, count, ({ name, local, otherLoad }) => ({
@@ -64,7 +64,7 @@ export function dealStarts(
  */
 export function dealDrains(
   service: string,
-  hosts: readonly Host[],
+  hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
   const dealt = deal(hosts, count, ({ name, local, otherLoad }) => ({
@@ -89,9 +89,9 @@ export function dealDrains(
 
 /** Returns the only host with replicas, if it has several. The loss of that host would leave no server. */
 export function hostWithAll(
-  hosts: readonly Host[],
-  countOf = (host: Host) => host.local.serving,
-): Host | undefined {
+  hosts: readonly PlacementHost[],
+  countOf = (host: PlacementHost) => host.local.serving,
+): PlacementHost | undefined {
   const [first, second] = hosts.filter(host => countOf(host) > 0)
   return first !== undefined && second === undefined && countOf(first) > 1 ? first : undefined
 }
@@ -102,10 +102,10 @@ export function hostWithAll(
  */
 export function receiverOfMove(
   service: string,
-  hosts: readonly Host[],
+  hosts: readonly PlacementHost[],
   desired: number,
 ): string | undefined {
-  const isBusy = ({ local }: Host) =>
+  const isBusy = ({ local }: PlacementHost) =>
     local.starting + local.failed > 0 || (leaveRankOf(local) > 0 && local.serving > 0)
   if (total(hosts, 'serving') !== desired || hosts.some(isBusy)) return undefined
   const most = hosts.reduce((count, { local }) => Math.max(count, local.serving), 0)
@@ -140,9 +140,9 @@ interface Place {
 }
 
 function deal(
-  hosts: readonly Host[],
+  hosts: readonly PlacementHost[],
   count: number,
-  placeOf: (host: Host) => Place,
+  placeOf: (host: PlacementHost) => Place,
 ): Map<string, number> {
   const dealt = new Map<string, number>()
   if (count <= 0) return dealt

@@ -21,7 +21,7 @@ interface Watched {
 }
 
 /** Knows which peers are silent, which are lost, and which come and go. */
-export class Liveness {
+export class PeerLiveness {
   readonly #watched = new Map<string, Watched>()
   #world: World | undefined
   #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []

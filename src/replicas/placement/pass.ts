@@ -1,9 +1,9 @@
-import type { Effect } from './world.ts'
+import type { PlacementEffect } from './world.ts'
 
 /** One call of `Placement.decide`: its time, the effects so far, and when the next call is due. */
 export class Pass {
   readonly nowMs: number
-  readonly effects: Effect[] = []
+  readonly effects: PlacementEffect[] = []
   nextAtMs: number | undefined
   readonly #nextId: () => number
 

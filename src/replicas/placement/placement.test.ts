@@ -2,7 +2,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
-  type Effect,
+  type PlacementEffect,
   type OwnService,
   Placement,
   type Replica,
@@ -90,7 +90,7 @@ class TestHost {
     }
   }
 
-  #perform(effect: Effect): void {
+  #perform(effect: PlacementEffect): void {
     const { capacity, replicas } = this.service
     if (effect.kind === 'start') {
       const name = `web-${this.nowMs}${replicas.length}`

@@ -1,10 +1,10 @@
 import { sumOf } from '../../base/tools/index.ts'
-import { Liveness } from './liveness.ts'
+import { PeerLiveness } from './liveness.ts'
 import { Pass } from './pass.ts'
 import { Returns } from './returns.ts'
-import type { SavedPlacement, SavedService } from './saved.ts'
+import type { SavedPlacement, SavedServicePlacement } from './saved.ts'
 import { ServicePlacement, type Situation } from './service-placement.ts'
-import type { Effect, OwnService, World } from './world.ts'
+import type { PlacementEffect, OwnService, World } from './world.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** After a boot or a sleep, the host listens for this long before it decides. */
@@ -13,8 +13,8 @@ const SETTLE_WITHOUT_CONTACT_MS = 12_000
 /** The time for which a new agent believes the saved number of hosts. It needs that number, because gossip tells it nothing about failed members. */
 const SAVED_HOSTS_MS = 600_000
 
-export interface Decision {
-  readonly effects: Effect[]
+export interface PlacementDecision {
+  readonly effects: PlacementEffect[]
   /** The local replicas to announce, by the name of the service. Announce them before any ask is sent. */
   readonly locals: Map<string, LocalReplicas>
   /** The time at which `decide` must be called again, even without any news. */
@@ -24,9 +24,9 @@ export interface Decision {
 /** Decides which replicas this host starts and stops. All times are those of a monotonic clock. */
 export class Placement {
   readonly #bootedAtMs: number
-  readonly #saved: ReadonlyMap<string, SavedService>
+  readonly #saved: ReadonlyMap<string, SavedServicePlacement>
   readonly #services = new Map<string, ServicePlacement>()
-  readonly #liveness = new Liveness()
+  readonly #liveness = new PeerLiveness()
   readonly #returns = new Returns()
   #knownHosts = new Map<string, number>()
   /** Undefined from the boot to the first contact. */
@@ -43,7 +43,7 @@ export class Placement {
   }
 
   /** Decides which replicas start or stop. Call it on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
-  decide(world: World, nowMs: number): Decision {
+  decide(world: World, nowMs: number): PlacementDecision {
     const pass = new Pass(nowMs, () => ++this.#lastAskId)
     const isSettling = this.#isSettling(world, pass)
     const isUnstable = this.#returns.areTooMany(pass)

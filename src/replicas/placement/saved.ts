@@ -4,10 +4,10 @@ import { REPLICAS_MAX } from '../../base/tools/index.ts'
 export interface SavedPlacement {
   /** The ages of this agent's recent boots and wake-ups. */
   readonly returnsMsAgo: readonly number[]
-  readonly services: readonly SavedService[]
+  readonly services: readonly SavedServicePlacement[]
 }
 
-export interface SavedService {
+export interface SavedServicePlacement {
   readonly name: string
   /** The desired replicas, as this host last knew them. */
   readonly desired: number
@@ -33,7 +33,7 @@ export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlace
   }
 }
 
-function isSavedService(json: unknown): json is SavedService {
+function isSavedService(json: unknown): json is SavedServicePlacement {
   const { name, desired, hosts } = (json ?? {}) as Record<string, unknown>
   return typeof name === 'string' && isCount(desired, REPLICAS_MAX) && isCount(hosts, HOSTS_MAX)
 }

@@ -1,14 +1,14 @@
 import { HOST_REPLICAS_MAX, sumOf } from '../../base/tools/index.ts'
-import { type Host, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
-import type { Liveness } from './liveness.ts'
+import { type PlacementHost, hostOf, hostWithAll, leaveRankOf, receiverOfMove, total } from './line.ts'
+import type { PeerLiveness } from './liveness.ts'
 import { desiredReplicas } from './desired.ts'
 import { OwnReplicas, type SortedReplicas } from './own-replicas.ts'
 import type { Pass } from './pass.ts'
-import type { SavedService } from './saved.ts'
+import type { SavedServicePlacement } from './saved.ts'
 import { Shortage } from './shortage.ts'
 import { Surplus } from './surplus.ts'
-import type { View } from './view.ts'
-import { type Cause, isSameLocalReplicas, type OwnService, type World } from './world.ts'
+import type { PlacementView } from './view.ts'
+import { type ReplicaCause, isSameLocalReplicas, type OwnService, type World } from './world.ts'
 import {
   emptyLocalReplicas,
   type UnschedulableReason,
@@ -28,7 +28,7 @@ const START_GRACE_MS = 10_000
 export interface Situation {
   readonly world: World
   readonly pass: Pass
-  readonly liveness: Liveness
+  readonly liveness: PeerLiveness
   readonly isSettling: boolean
   readonly isUnstable: boolean
 }
@@ -48,7 +48,7 @@ export class ServicePlacement {
   #isMoveAllowed = false
   #memoryShortage: { atMs: number; replicas: number } | undefined
 
-  constructor(saved: SavedService | undefined) {
+  constructor(saved: SavedServicePlacement | undefined) {
     this.#desired = saved?.desired
     this.#wasAlone = saved?.hosts === 1
   }
@@ -89,13 +89,13 @@ export class ServicePlacement {
     this.#isMoveAllowed = false
     // The local replicas are announced as they will be after the effects. Else a drained replica would lose its mark too early.
     const next = { ...local }
-    const start = (count: number, cause: Cause) => {
+    const start = (count: number, cause: ReplicaCause) => {
       for (let i = 0; i < Math.min(count, own.capacity, startsMax); i++) {
         pass.effects.push({ kind: 'start', service: own.name, cause })
         next.starting = Math.min(next.starting + 1, HOST_REPLICAS_MAX)
       }
     }
-    const stop = (use: 'serving' | 'starting' | 'failed', count: number, cause: Cause) => {
+    const stop = (use: 'serving' | 'starting' | 'failed', count: number, cause: ReplicaCause) => {
       for (const replica of replicas[use].slice(0, Math.max(0, count))) {
         pass.effects.push({ kind: 'stop', service: own.name, replica, cause })
         next[use]--
@@ -198,14 +198,18 @@ export class ServicePlacement {
     return this.#memoryShortage !== undefined
   }
 
-  #viewOf(own: OwnService, ownLocal: LocalReplicas, { world, pass, liveness }: Situation): View {
+  #viewOf(
+    own: OwnService,
+    ownLocal: LocalReplicas,
+    { world, pass, liveness }: Situation,
+  ): PlacementView {
     const otherServices = world.services.filter(service => service !== own)
     const otherLoad = sumOf(
       otherServices,
       ({ replicas }) => replicas.filter(({ state }) => state === 'serving').length,
     )
     const self = { name: world.self, local: ownLocal, otherLoad }
-    const announced: Host[] = [self]
+    const announced: PlacementHost[] = [self]
     for (const peer of world.peers) {
       const host = peer.status === 'alive' ? hostOf(own.name, peer) : undefined
       // A second copy of a worker can do harm, so workers wait for gossip.
@@ -222,7 +226,7 @@ export class ServicePlacement {
     return { service: own.name, desired: this.desired, self, hosts, liveness, pass }
   }
 
-  #takeNews(hosts: readonly Host[], nowMs: number): void {
+  #takeNews(hosts: readonly PlacementHost[], nowMs: number): void {
     for (const { name, local } of hosts) {
       const last = this.#seen.get(name)
       if (last !== undefined && isSameLocalReplicas(local, last.local)) {
@@ -246,7 +250,7 @@ export class ServicePlacement {
    * A worker never moves by itself, because its stop could end a job. A host takes one replica at a time, also of
    * different services, unless another host has all.
    */
-  #mayMove({ hosts, self, pass }: View, world: World): boolean {
+  #mayMove({ hosts, self, pass }: PlacementView, world: World): boolean {
     const isVetoed = hosts.some(
       host => host.local.vetoesMove && (host === self || !host.local.isUnstable),
     )
@@ -260,7 +264,7 @@ export class ServicePlacement {
 }
 
 /** Returns the places that this host's starting and failed replicas could still fill. */
-function openPlaces({ hosts, self, desired }: View): number {
+function openPlaces({ hosts, self, desired }: PlacementView): number {
   const rank = leaveRankOf(self.local)
   const better = hosts.filter(host => leaveRankOf(host.local) < rank)
   const noWorse = hosts.filter(host => leaveRankOf(host.local) <= rank)
@@ -272,7 +276,7 @@ function openPlaces({ hosts, self, desired }: View): number {
  * A failed replica stays until its replacement serves, because the supervisor keeps trying, and it may serve between
  * its crashes. If the replacement has failed, too, both give way to the next start. So failed replicas do not pile up.
  */
-function failedToStop(view: View): number {
+function failedToStop(view: PlacementView): number {
   const { hosts, self } = view
   if (self.local.failed === 0) return 0
   const open = openPlaces(view)
@@ -280,7 +284,7 @@ function failedToStop(view: View): number {
   return Math.min(total(equal, 'failed') - open, self.local.failed - (open - total(equal, 'starting')))
 }
 
-function drainCauseOf({ self: { name, local }, desired }: View): Cause {
+function drainCauseOf({ self: { name, local }, desired }: PlacementView): ReplicaCause {
   if (leaveRankOf(local) === 0) return { code: 'too-many', desired }
   return { code: local.isDrained ? 'host-drained' : 'host-outdated', host: name }
 }

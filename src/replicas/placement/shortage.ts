@@ -1,7 +1,7 @@
 /** Decides who starts the replicas that are missing. */
-import { dealStarts, type Host, leaveRankOf, total } from './line.ts'
-import type { Cause } from './world.ts'
-import type { View } from './view.ts'
+import { dealStarts, type PlacementHost, leaveRankOf, total } from './line.ts'
+import type { ReplicaCause } from './world.ts'
+import type { PlacementView } from './view.ts'
 
 /** The delay before missing replicas start. News come in bursts, and after this time all hosts see the same, and decide alike. */
 const START_DELAY_MS = 300
@@ -23,7 +23,7 @@ export class Shortage {
   }
 
   /** Returns how many replicas this host must start now. */
-  startsDue(view: View): number {
+  startsDue(view: PlacementView): number {
     const { hosts, desired, pass } = view
     const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
     if (countedOn(staying) >= desired) {
@@ -37,7 +37,7 @@ export class Shortage {
     return this.#dealAndWatch(view).get(view.self.name) ?? 0
   }
 
-  cause({ hosts, desired }: View): Cause {
+  cause({ hosts, desired }: PlacementView): ReplicaCause {
     if (this.#lostHost !== undefined) return { code: 'host-lost', host: this.#lostHost }
     if (total(hosts, 'failed') > 0) return { code: 'starts-fail' }
     const leaving = hosts.find(({ local }) => leaveRankOf(local) > 0 && local.serving > 0)
@@ -52,7 +52,7 @@ export class Shortage {
     this.#passedOver.clear()
   }
 
-  #dealAndWatch(view: View): Map<string, number> {
+  #dealAndWatch(view: PlacementView): Map<string, number> {
     const { hosts, self, liveness, pass } = view
     for (const name of this.#passedOver)
       if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)
@@ -76,8 +76,8 @@ export class Shortage {
 
 /** Deals the missing replicas to the hosts with capacity, else to barred hosts, else to outdated ones. */
 function deal(
-  { service, hosts, desired }: View,
-  isInLine: (host: Host) => boolean,
+  { service, hosts, desired }: PlacementView,
+  isInLine: (host: PlacementHost) => boolean,
 ): Map<string, number> {
   const staying = hosts.filter(host => leaveRankOf(host.local) === 0)
   const missing = desired - countedOn(staying)
@@ -96,6 +96,6 @@ function deal(
   return dealStarts(service, takers, desired - countedOn(outdated))
 }
 
-function countedOn(hosts: readonly Host[]): number {
+function countedOn(hosts: readonly PlacementHost[]): number {
   return total(hosts, 'serving') + total(hosts, 'starting')
 }

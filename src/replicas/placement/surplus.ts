@@ -4,8 +4,8 @@
  * counts on no marked replica. Of two hosts that do this at once, at least one sees the other's mark.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import { dealDrains, type Host, leaveRankOf, total } from './line.ts'
-import type { View } from './view.ts'
+import { dealDrains, type PlacementHost, leaveRankOf, total } from './line.ts'
+import type { PlacementView } from './view.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
 /** A surplus must last this long. Meanwhile the balancers put the new replicas into traffic. */
@@ -35,7 +35,7 @@ export class Surplus {
   }
 
   /** Returns how many replicas this host must drain now. */
-  drainsDue(view: View): number {
+  drainsDue(view: PlacementView): number {
     const { service, hosts, desired, self, pass } = view
     const count = dealDrains(service, hosts, total(hosts, 'serving') - desired).get(self.name) ?? 0
     // Answers are valid only for the marks that were there before the ask.
@@ -61,7 +61,10 @@ export class Surplus {
 }
 
 /** Returns the replicas that are certain, less the highest number that any host believes in. */
-function confirmedSurplus({ hosts, self, desired, liveness, pass }: View, round: Round): number {
+function confirmedSurplus(
+  { hosts, self, desired, liveness, pass }: PlacementView,
+  round: Round,
+): number {
   const others = hosts.filter(host => host !== self)
   const hasTimedOut = round.asks >= ASKS_MAX && pass.nowMs >= round.nextAskAtMs
   const certain = sumOf(others, ({ name, local }) => {
@@ -82,9 +85,9 @@ function confirmedSurplus({ hosts, self, desired, liveness, pass }: View, round:
 }
 
 /** Asks only the hosts that hold up the drain. If all were asked for each lost packet, 50 would never all answer. */
-function askAgain({ service, hosts, self, desired, pass }: View, round: Round): void {
+function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: Round): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
-  const holdsUp = ({ name, local }: Host) => {
+  const holdsUp = ({ name, local }: PlacementHost) => {
     const answer = round.answers.get(name)
     if ((answer ?? local).desired > desired) return true
     if (answer === undefined) return local.serving > 0

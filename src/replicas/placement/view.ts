@@ -1,15 +1,15 @@
-import type { Host } from './line.ts'
-import type { Liveness } from './liveness.ts'
+import type { PlacementHost } from './line.ts'
+import type { PeerLiveness } from './liveness.ts'
 import type { Pass } from './pass.ts'
 
 /** One service as this host sees it in one pass. */
-export interface View {
+export interface PlacementView {
   readonly service: string
   /** How many replicas should run. */
   readonly desired: number
-  readonly self: Host
+  readonly self: PlacementHost
   /** The living hosts that are not lost, with `self`. */
-  readonly hosts: readonly Host[]
-  readonly liveness: Liveness
+  readonly hosts: readonly PlacementHost[]
+  readonly liveness: PeerLiveness
   readonly pass: Pass
 }

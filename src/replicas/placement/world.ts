@@ -1,6 +1,6 @@
 /** The input of placement, and the effects that it returns. */
 import {
-  type BalancerView,
+  type BalancerAnnouncement,
   emptyLocalReplicas,
   type Peer,
   type LocalReplicas,
@@ -41,23 +41,28 @@ export interface World {
   readonly self: string
   readonly services: readonly OwnService[]
   /** Undefined if this host is no balancer. */
-  readonly balancer: BalancerView | undefined
+  readonly balancer: BalancerAnnouncement | undefined
   readonly peers: readonly Peer[]
   /** False if this host has no join list and has never known a member. Then it waits for nobody. */
   readonly expectsPeers: boolean
 }
 
 /** The reason why a replica starts or stops. */
-export type Cause =
+export type ReplicaCause =
   | { readonly code: 'too-few' | 'too-many'; readonly desired: number }
   | { readonly code: 'host-lost' | 'host-drained' | 'host-outdated'; readonly host: string }
   | { readonly code: 'rebalance' | 'starts-fail' | 'not-needed' }
 
-export type Effect =
+export type PlacementEffect =
   /** Starts a replica. The next `World` must have it, in the state `starting`. */
-  | { readonly kind: 'start'; readonly service: string; readonly cause: Cause }
+  | { readonly kind: 'start'; readonly service: string; readonly cause: ReplicaCause }
   /** Stops a replica, and drains it first if it serves. In the next `World` it must be `stopping`, or gone. */
-  | { readonly kind: 'stop'; readonly service: string; readonly replica: string; readonly cause: Cause }
+  | {
+      readonly kind: 'stop'
+      readonly service: string
+      readonly replica: string
+      readonly cause: ReplicaCause
+    }
   /**
    * Asks nodes directly for their current local replicas. Each answer goes to `Placement.answered`.
    * A node without the service answers with `emptyLocalReplicas()`, which shows that it lives.

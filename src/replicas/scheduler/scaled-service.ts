@@ -3,7 +3,7 @@ import type { NodeTags } from '../../host/announce/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { Drains } from '../../balancer/drain/index.ts'
-import type { BalancerView, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
+import type { BalancerAnnouncement, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { OwnService, Replica } from '../placement/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import {
@@ -37,7 +37,7 @@ interface ServiceDeps {
 export interface SharedFacts {
   readonly peers: readonly Peer[]
   /** The views of all alive balancers. This node can be one of them. */
-  readonly balancers: readonly BalancerView[]
+  readonly balancers: readonly BalancerAnnouncement[]
   readonly freeBytes: number
   readonly totalBytes: number
   readonly isLeaving: boolean

@@ -23,8 +23,8 @@ import type { NodeTags } from '../../host/announce/index.ts'
 import { Drains } from '../../balancer/drain/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import {
-  type Cause,
-  type Effect,
+  type ReplicaCause,
+  type PlacementEffect,
   Placement,
   readSavedPlacement,
   type World,
@@ -364,7 +364,7 @@ export class Scheduler {
   }
 
   /** @returns true if this host's replicas have changed */
-  #perform(effect: Effect): boolean {
+  #perform(effect: PlacementEffect): boolean {
     const { supervisor, eventLog, log } = this.#deps
     if (effect.kind === 'ask') {
       void this.#ask(effect)
@@ -392,7 +392,7 @@ export class Scheduler {
     return true
   }
 
-  async #ask({ id, service, hosts }: Extract<Effect, { kind: 'ask' }>): Promise<void> {
+  async #ask({ id, service, hosts }: Extract<PlacementEffect, { kind: 'ask' }>): Promise<void> {
     const { clock, peers } = this.#deps
     const tell = (host: string, local: LocalReplicas) => {
       this.#placement.answered(id, host, local, clock.nowMs())
@@ -510,7 +510,7 @@ export class Scheduler {
   }
 }
 
-function urgencyOf({ code }: Cause): Urgency {
+function urgencyOf({ code }: ReplicaCause): Urgency {
   if (code === 'too-many' || code === 'not-needed') return 'unasked'
   if (code === 'starts-fail') return 'failed'
   return code === 'host-drained' ? 'graceful' : 'urgent'

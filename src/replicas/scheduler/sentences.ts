@@ -1,6 +1,6 @@
 /** Says why a replica starts, stops or is given up. */
 import { ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
-import type { Cause } from '../placement/index.ts'
+import type { ReplicaCause } from '../placement/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
 /** An event of a replica on this host. */
@@ -9,7 +9,7 @@ export type ReplicaMessage =
   | {
       readonly code: 'replica-starts' | 'replica-stops'
       readonly replica: string
-      readonly cause: Cause
+      readonly cause: ReplicaCause
     }
   /** A replica is ready on its host, but balancers do not use it. */
   | { readonly code: 'replica-unreachable' }
@@ -28,7 +28,7 @@ export const toSentence = sentenceMaker<ReplicaMessage | ServiceMessage>({
 })
 
 /** Returns undefined for a cause that this version does not know. */
-function placementCause(cause: Cause | undefined): string | undefined {
+function placementCause(cause: ReplicaCause | undefined): string | undefined {
   switch (cause?.code) {
     case 'too-few':
       return say`the ring has fewer than ${cause.desired}`

@@ -11,7 +11,7 @@ import { deferred, Scope, silentLog, systemClock, systemRandom } from '../../../
 import { accountOf } from '../account.ts'
 import { pemOf } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
-import type { Attempt } from '../shared-state.ts'
+import type { OrderAttempt } from '../shared-state.ts'
 import { Certificates } from './certificates.ts'
 import { CertificateFiles } from './files.ts'
 import { orderCertificate } from './order.ts'
@@ -198,10 +198,10 @@ test('a member that is a silent balancer at each second question delays an order
 test.for(['/order-plz', '/chalZ', '/finalize-order'])(
   'an order that breaks off after %s is continued',
   async step => {
-    let earlier: Attempt['order']
+    let earlier: OrderAttempt['order']
     const request = {
       ...requestFor(`*${step.replace('/', '.').toLowerCase()}.test`),
-      onOrder: async (order: Attempt['order']) => void (earlier = order),
+      onOrder: async (order: OrderAttempt['order']) => void (earlier = order),
     }
     authority.answer = (_, response) =>
       authority.paths.some(path => path.startsWith(step)) && Boolean(response.destroy())

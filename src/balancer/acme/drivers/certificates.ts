@@ -2,12 +2,17 @@ import { randomBytes } from 'node:crypto'
 import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import { type Deps, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
-import { type Account, accountOf } from '../account.ts'
+import { type AcmeAccount, accountOf } from '../account.ts'
 import { type Certificate, isSignedBy } from '../certificate.ts'
 import { HostState } from '../host-state.ts'
 import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
 import type { AcmeSettings } from '../schema.ts'
-import { type Attempt, type SharedHost, type SharedState, sharedStateSchema } from '../shared-state.ts'
+import {
+  type OrderAttempt,
+  type SharedHost,
+  type AcmeState,
+  sharedStateSchema,
+} from '../shared-state.ts'
 import type { CertificateFiles } from './files.ts'
 import type { OrderDeps } from './order.ts'
 import { selfCheck } from './self-check.ts'
@@ -85,14 +90,14 @@ export class Certificates {
   #hosts: readonly string[] = []
   #settings: AcmeSettings
   /** The last answer of each other balancer. */
-  #others: ReadonlyMap<string, SharedState> = new Map()
+  #others: ReadonlyMap<string, AcmeState> = new Map()
   /** By balancer: how far this one's clock was ahead at the last answer, and the ends of its certificates by host name. */
   readonly #lastKnown = new Map<string, LastKnown>()
   /** The time since which orders wait for a balancer that does not answer (`clock.nowMs`). */
   #silentSinceMs: number | undefined
   #haveAllAnswered = true
   /** The account of an earlier balancer key, while certificates of it are in use. */
-  #formerAccount: Account | undefined
+  #formerAccount: AcmeAccount | undefined
   /** Reads and refusals that the history has. Each pass repeats them. */
   readonly #recorded = new Set<string>()
   #silent: readonly string[] = []
@@ -181,14 +186,14 @@ export class Certificates {
   }
 
   /** Returns the `sharedState` for a balancer. The history tells once which keys an address has got. */
-  shareWith(ip: string): SharedState {
+  shareWith(ip: string): AcmeState {
     for (const { host, certificate } of this.#states.values())
       if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate)
     return this.sharedState()
   }
 
   /** Returns what the other balancers may copy. */
-  sharedState(): SharedState {
+  sharedState(): AcmeState {
     const hosts = [...this.#states.values()].map(({ host, certificate, inForce, attempt }) => {
       return { host, pem: certificate?.pem, inForce: inForce?.fingerprint, attempt }
     })
@@ -253,7 +258,7 @@ export class Certificates {
     const { clock, askOthers } = this.#deps
     const { asked, isJoining } = await askOthers()
     const ownRoots = ca === undefined ? '' : await readRegularFile(ca, CA_BYTES_MAX).catch(() => '')
-    const others = new Map<string, SharedState>()
+    const others = new Map<string, AcmeState>()
     for (const { name, ip, answer } of asked) {
       const { data: other } = sharedStateSchema.safeParse(answer)
       if (other?.node !== name) continue
@@ -275,7 +280,7 @@ export class Certificates {
       this.#silentSinceMs = undefined
   }
 
-  #remember({ node, nowMs, hosts }: SharedState): void {
+  #remember({ node, nowMs, hosts }: AcmeState): void {
     const ends = hosts.flatMap(({ host, inForce }) => {
       const { certificate, inForce: own } = this.#states.get(host) ?? {}
       const same = [certificate, own].find(
@@ -338,10 +343,10 @@ export class Certificates {
   }
 
   /** Writes the files that differ. Never throws: the next pass tries again. */
-  async #save(): Promise<{ account?: Account | undefined; problem?: OrderProblem }> {
+  async #save(): Promise<{ account?: AcmeAccount | undefined; problem?: OrderProblem }> {
     const { files } = this.#deps
     const states = [...this.#states.values()]
-    let account: Account | undefined
+    let account: AcmeAccount | undefined
     try {
       await files.putDamagedAside(
         states.map(({ host }) => host),
@@ -371,7 +376,7 @@ export class Certificates {
 
   /** Gives HAProxy the newest certificates, also those that could not be saved. */
   async #putInForce(
-    { thumbprint }: Account,
+    { thumbprint }: AcmeAccount,
     updateHaproxy: UpdateHaproxy,
   ): Promise<OrderProblem | undefined> {
     const states = this.#wantedStates()
@@ -397,7 +402,7 @@ export class Certificates {
     this.#deps.log.warn({ reason: problem.detail }, `${failed}; trying again`)
   }
 
-  async #selfCheck(state: HostState, { thumbprint }: Account, signal: AbortSignal): Promise<void> {
+  async #selfCheck(state: HostState, { thumbprint }: AcmeAccount, signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     if (clock.wallMs() < (state.selfCheckAtMs ?? 0) + SELF_CHECK_INTERVAL_MS) return
     const isWildcard = state.host.startsWith('*.') // the authority checks it in DNS
@@ -412,7 +417,7 @@ export class Certificates {
    */
   async #orderUnlessAnotherDoes(
     state: HostState,
-    account: Account,
+    account: AcmeAccount,
     signal: AbortSignal,
   ): Promise<void> {
     await this.#copyFromOthers()
@@ -422,12 +427,12 @@ export class Certificates {
     if (mayOrder) this.wake()
   }
 
-  async #order(state: HostState, account: Account, signal: AbortSignal): Promise<void> {
+  async #order(state: HostState, account: AcmeAccount, signal: AbortSignal): Promise<void> {
     const { files, clock, log, node } = this.#deps
     const { host, certificate: replaces } = state
     const settings = this.#settings
     const attempt = state.beginAttempt(node, clock.wallMs())
-    const onOrder = async (order: Attempt['order']) => {
+    const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order
       await files.saveAttempt(host, attempt).catch(() => undefined) // the next pass reports that
     }

@@ -8,7 +8,7 @@ import {
   readRegularFile,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { type Attempt, attemptSchema } from '../shared-state.ts'
+import { type OrderAttempt, attemptSchema } from '../shared-state.ts'
 import type { HostState } from '../host-state.ts'
 import { type Certificate, leafOf, PEM_BYTES_MAX, readCertificate } from '../certificate.ts'
 
@@ -82,7 +82,7 @@ export class CertificateFiles {
   /** Reads what is saved about a host. A damaged file counts as missing. */
   async read(
     host: string,
-  ): Promise<{ certificate: Certificate | undefined; attempt: Attempt | undefined }> {
+  ): Promise<{ certificate: Certificate | undefined; attempt: OrderAttempt | undefined }> {
     const certificate = readCertificate(host, (await readText(this.pemPath(host))) ?? '')
     try {
       const text = await readText(this.#path(host, 'order.json'))
@@ -108,7 +108,7 @@ export class CertificateFiles {
   }
 
   /** Deletes the file if there is no attempt. @throws the system's error */
-  async saveAttempt(host: string, attempt: Attempt | undefined): Promise<void> {
+  async saveAttempt(host: string, attempt: OrderAttempt | undefined): Promise<void> {
     const path = this.#path(host, 'order.json')
     if (attempt === undefined) await writes.run(() => rm(path, { force: true }))
     else await this.write(path, JSON.stringify(attempt))

@@ -2,24 +2,24 @@
 import { Agent } from 'node:https'
 import acme, { type Authorization, type Order } from 'acme-client'
 import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
-import type { Account } from '../account.ts'
+import type { AcmeAccount } from '../account.ts'
 import { type Certificate, lifetimeMs, pemOf, readCertificate } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
 import type { AcmeSettings } from '../schema.ts'
-import type { Attempt } from '../shared-state.ts'
+import type { OrderAttempt } from '../shared-state.ts'
 
 export interface OrderRequest {
   readonly host: string
   readonly settings: AcmeSettings
-  readonly account: Account
+  readonly account: AcmeAccount
   /** The account of an earlier balancer key. It loses its right to order for `host`. */
-  readonly formerAccount?: Account | undefined
+  readonly formerAccount?: AcmeAccount | undefined
   /** The certificate that is to be replaced. */
   readonly replaces: Certificate | undefined
   /** The order of an earlier attempt. It is continued if that is possible. */
-  readonly earlier: Attempt['order']
+  readonly earlier: OrderAttempt['order']
   /** Gets a new order as soon as the authority has made it. */
-  readonly onOrder: (order: NonNullable<Attempt['order']>) => Promise<void>
+  readonly onOrder: (order: NonNullable<OrderAttempt['order']>) => Promise<void>
 }
 
 export interface OrderDeps {
@@ -53,7 +53,7 @@ export async function orderCertificate(
 ): Promise<Certificate> {
   const { directory: directoryUrl, ca } = request.settings
   const authorityMs = limitHttp(ca === undefined ? undefined : await readCa(ca), deps.clock, signal)
-  const clientOf = ({ key }: Account) => new acme.Client({ directoryUrl, accountKey: key })
+  const clientOf = ({ key }: AcmeAccount) => new acme.Client({ directoryUrl, accountKey: key })
   const { host, account, formerAccount } = request
   if (formerAccount) await unlessRefused(withdrawAuthorizations(clientOf(formerAccount), host))
   return await new Ordering(clientOf(account), request, { ...deps, authorityMs }, signal).run()

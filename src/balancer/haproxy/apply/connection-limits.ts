@@ -3,7 +3,7 @@ import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
 import { nameIn, type Structure } from '../file/config-structure.ts'
-import type { Command } from '../runtime/commands.ts'
+import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** The traffic of one address in all backends of its pool, since the last sample. */
 export interface ServerTraffic extends Traffic {
@@ -27,7 +27,7 @@ export interface ServerTraffic extends Traffic {
 }
 
 /** The traffic of a balancer in the last `spanMs`. Servers that are left out were idle. */
-export interface TrafficSample {
+export interface ConnectionSample {
   readonly spanMs: number
   readonly servers: readonly ServerTraffic[]
   /** `queued`: the requests that wait for a free server now. */
@@ -90,7 +90,7 @@ export class ConnectionLimits {
 
   /** @returns true if a limit may have changed */
   sample(
-    { spanMs, servers, pools }: TrafficSample,
+    { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
   ): boolean {
     const [unworked, overflows] = [this.#unworked, this.#overflows]
@@ -133,12 +133,12 @@ export class ConnectionLimits {
     workerPid: number | undefined,
     loaded: Structure,
     settings: Readonly<Record<string, LimitSettings>>,
-  ): Command[] {
+  ): RuntimeCommand[] {
     if (workerPid !== (this.#workerPid ?? workerPid)) this.forgetSent()
     this.#workerPid = workerPid
     const isAnyLimited = Object.entries(settings).some(entry => this.#slotsOf(...entry) !== undefined)
     if (!isAnyLimited && this.#sent.size + this.#overflows.size === 0) return []
-    const commands: Command[] = []
+    const commands: RuntimeCommand[] = []
     for (const server of serversToLimit(loaded, settings)) {
       const slots = this.#slotsOf(server, settings[poolOf(server)])
       if (slots === undefined && !this.#sent.has(server)) continue
@@ -171,7 +171,7 @@ export class ConnectionLimits {
  * Returns the commands that make HAProxy forget a late check of a server that answers visitors. A check needs a new
  * connection, and can wait in a full backlog for longer than any timeout, while open connections are served.
  */
-export function lateCheckCommands({ servers }: TrafficSample): Command[] {
+export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand[] {
   return servers
     .flatMap(({ answers, errors, backends }) => (answers > errors ? backends : []))
     .filter(({ isCheckLate }) => isCheckLate)

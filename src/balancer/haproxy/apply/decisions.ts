@@ -36,7 +36,7 @@ import { backendOf, serverLines } from '../file/config-structure.ts'
 import type { Observation } from '../plan/change.ts'
 import type { Layout } from '../plan/layout.ts'
 import { adoptServers, type FormerState } from './adoption.ts'
-import type { TrafficSample } from './connection-limits.ts'
+import type { ConnectionSample } from './connection-limits.ts'
 
 /** The checks of a server have begun to fail or to pass. */
 export interface CheckChange {
@@ -148,7 +148,7 @@ export class Decisions {
   }
 
   /** Lets outlier detection judge the servers by their traffic. @returns true if that needs a new decision */
-  sample({ servers }: TrafficSample, observed: Observation['servers'] | undefined): boolean {
+  sample({ servers }: ConnectionSample, observed: Observation['servers'] | undefined): boolean {
     const { table } = this
     for (const { pool, retries } of servers)
       this.retries.set(pool, (this.retries.get(pool) ?? 0) + retries)

@@ -4,7 +4,7 @@ import { type Change, commandsOf } from '../plan/change.ts'
 import { poolOf } from '../../pool/index.ts'
 import type { Layout } from '../plan/layout.ts'
 import type { Plan } from '../plan/plan.ts'
-import { type Command, commandLine } from '../runtime/commands.ts'
+import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
 
 /** A change in HAProxy or in its file that Muster did not make. */
 export interface DriftReport {
@@ -172,7 +172,7 @@ function subjectsOf(plan: Plan): string[] {
   return plan.kind === 'reload' ? [CONFIGURATION] : [...new Set(commandsOf(plan).map(subjectOf))]
 }
 
-function subjectOf(command: Command): string {
+function subjectOf(command: RuntimeCommand): string {
   if ('server' in command) return command.server
   return 'path' in command ? command.path : commandLine(command)
 }
@@ -201,9 +201,9 @@ function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Chan
   if (subjects.size === 0 || plan.kind === 'nothing') return change
   const addressChanges = commandsOf(plan).filter(({ kind }) => kind === 'addr')
   const moved = new Set(addressChanges.map(subjectOf))
-  const remains = (command: Command) =>
+  const remains = (command: RuntimeCommand) =>
     !subjects.has(subjectOf(command)) || moved.has(subjectOf(command))
-  const remainsOrTakesOut = (command: Command) => takesOut(command) || remains(command)
+  const remainsOrTakesOut = (command: RuntimeCommand) => takesOut(command) || remains(command)
   const out = plan.out.filter(remainsOrTakesOut)
   if (plan.kind === 'reload')
     return { ...change, plan: { ...plan, out, after: plan.after.filter(remainsOrTakesOut) } }
@@ -212,6 +212,6 @@ function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Chan
   return { ...change, plan: { kind: 'runtime', out, after } }
 }
 
-function takesOut(command: Command): boolean {
+function takesOut(command: RuntimeCommand): boolean {
   return command.kind === 'state' && command.to !== 'ready'
 }

@@ -3,7 +3,7 @@ import type { Reason, Server, TargetState } from '../../pool/index.ts'
 import type { Change } from '../plan/change.ts'
 
 /** An event that has led to a pass. The receipt lists it. */
-export interface Cause {
+export interface PassCause {
   /** For example `member-update`, `muster apply` or `found changed by somebody else`. */
   readonly what: string
   /** The member that has changed. */
@@ -36,7 +36,7 @@ interface ServerChange {
 export interface Author {
   /** `muster` itself, or who asked for the change: `operator`, `SIGHUP`, `watch`. */
   readonly actor: string
-  readonly causes: readonly Cause[]
+  readonly causes: readonly PassCause[]
 }
 
 /** A record of a change that was made to HAProxy. */
@@ -64,11 +64,11 @@ export class ReceiptLog {
   /** The servers at the last receipt. */
   #serversBefore: readonly Readonly<Server>[] = []
   /** Causes since the last receipt, or since the last pass that found nothing to do. */
-  #newCauses: Cause[] = []
+  #newCauses: PassCause[] = []
   /** How many of `#newCauses` were known when the servers' states were last decided. */
   #decidedCount = 0
   /** Causes of changes that wait for a reload. */
-  #postponed: readonly Cause[] = []
+  #postponed: readonly PassCause[] = []
   #receiptCount = 0
 
   constructor(clock: Clock, onReceipt: (receipt: Receipt) => void) {
@@ -76,11 +76,11 @@ export class ReceiptLog {
     this.#onReceipt = onReceipt
   }
 
-  get causesOfDecision(): readonly Cause[] {
+  get causesOfDecision(): readonly PassCause[] {
     return this.#newCauses.slice(0, this.#decidedCount)
   }
 
-  addCauses(causes: readonly Cause[]): void {
+  addCauses(causes: readonly PassCause[]): void {
     this.#newCauses.push(...causes.slice(0, CAUSES_MAX - this.#newCauses.length))
   }
 
@@ -103,7 +103,7 @@ export class ReceiptLog {
   }
 
   /** Keeps these causes for the receipt of the next reload. */
-  postpone(causes: readonly Cause[]): void {
+  postpone(causes: readonly PassCause[]): void {
     this.#postponed = [...new Set([...this.#postponed, ...causes])].slice(0, CAUSES_MAX)
   }
 

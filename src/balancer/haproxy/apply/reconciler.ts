@@ -31,13 +31,13 @@ import {
 } from '../plan/change.ts'
 import type { CompiledConfig, Layout } from '../plan/layout.ts'
 import type { ReloadPlan } from '../plan/plan.ts'
-import { type Command, commandLine } from '../runtime/commands.ts'
+import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
 import type { FormerState } from './adoption.ts'
 import { AttachedFiles } from './attached-files.ts'
-import { ConnectionLimits, lateCheckCommands, type TrafficSample } from './connection-limits.ts'
+import { ConnectionLimits, lateCheckCommands, type ConnectionSample } from './connection-limits.ts'
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
-import { type Author, type Cause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
+import { type Author, type PassCause, changesBetween, type Receipt, ReceiptLog } from './receipts.ts'
 
 interface ReconcilerDeps extends DecisionDeps {
   readonly control: HaproxyControl
@@ -137,14 +137,14 @@ export class Reconciler {
   setServers(
     servers: readonly WantedServer[],
     members: MemberStates | undefined,
-    causes: readonly Cause[] = [],
+    causes: readonly PassCause[] = [],
   ): void {
     this.#receipts.addCauses(causes)
     this.decisions.setServers(servers, members)
   }
 
   /** Takes the traffic of the last second. @returns true if a pass should follow at once */
-  sample(sample: TrafficSample): boolean {
+  sample(sample: ConnectionSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
     this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined) // the same
@@ -393,7 +393,7 @@ export class Reconciler {
   }
 
   /** @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands */
-  async #send(commands: readonly Command[]): Promise<void> {
+  async #send(commands: readonly RuntimeCommand[]): Promise<void> {
     await this.#deps.control.send(commands)
     this.commandCount += commands.length
   }

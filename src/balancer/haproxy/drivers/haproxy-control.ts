@@ -14,7 +14,7 @@ import { bindAddresses, parseStructure, type Structure } from '../file/config-st
 import { markCommand, type PoolMark } from '../file/lua.ts'
 import {
   assertSuccess,
-  type Command,
+  type RuntimeCommand,
   commandLine,
   numberIn,
   parseServersState,
@@ -128,7 +128,7 @@ export class HaproxyControl {
    * Sends commands to the worker that was last observed.
    * @throws RuntimeSocketError, UnknownReplyError. HAProxy may have executed some commands
    */
-  async send(commands: readonly Command[]): Promise<void> {
+  async send(commands: readonly RuntimeCommand[]): Promise<void> {
     if (commands.length === 0) return
     await this.#withSession(async session => {
       if ((await pidOf(session)) !== this.workerPid)

@@ -10,7 +10,7 @@ import {
   type Structure,
   withDisabledServers,
 } from '../file/config-structure.ts'
-import { type Command, commandLine, payloadOf } from '../runtime/commands.ts'
+import { type RuntimeCommand, commandLine, payloadOf } from '../runtime/commands.ts'
 import type { Layout, ServerFinder, ServerOnLine } from './layout.ts'
 import {
   serversToDisableInFile,
@@ -95,7 +95,7 @@ export function planWithoutReload({ wanted }: Change, observed: Observation): Pl
   return plan({ loaded, servers }, { config: loaded, servers: targets })
 }
 
-export function commandsOf(planned: Plan): readonly Command[] {
+export function commandsOf(planned: Plan): readonly RuntimeCommand[] {
   if (planned.kind === 'nothing') return []
   return [...planned.out, ...planned.after]
 }
@@ -113,9 +113,12 @@ export function idOf({ text, plan: planned }: Change): string {
 }
 
 /** Marks servers as down again in a new worker, which first assumes that all are up. */
-export function healthDownCommands(before: Observation, { servers, loaded }: Observation): Command[] {
+export function healthDownCommands(
+  before: Observation,
+  { servers, loaded }: Observation,
+): RuntimeCommand[] {
   const lines = serverLines(loaded)
-  return [...before.servers].flatMap(([server, old]): Command[] => {
+  return [...before.servers].flatMap(([server, old]): RuntimeCommand[] => {
     const now = servers.get(server)
     const wasDown = !old.isUp && old.admin === 'ready' && lines.get(server)?.checked === true
     const isUnchanged = now?.ip === old.ip && now.port === old.port && now.admin === old.admin

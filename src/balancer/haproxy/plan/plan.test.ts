@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStructure } from '../file/config-structure.ts'
 import type { Admin } from '../../pool/index.ts'
-import { type Command, commandLine } from '../runtime/commands.ts'
+import { type RuntimeCommand, commandLine } from '../runtime/commands.ts'
 import { serversToDisableInFile, type LiveServer, plan, type ServerTarget } from './plan.ts'
 
 const admin = fc.constantFrom<Admin>('ready', 'drain', 'maint')
@@ -26,7 +26,7 @@ const wanted: fc.Arbitrary<ServerTarget> = fc.record({
  */
 function apply(
   servers: Map<string, LiveServer>,
-  commands: readonly Command[],
+  commands: readonly RuntimeCommand[],
   wants: Map<string, ServerTarget>,
 ): void {
   for (const command of commands) {

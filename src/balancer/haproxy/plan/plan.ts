@@ -9,7 +9,7 @@ import {
 } from '../file/config-structure.ts'
 import { structuralDifferences } from '../file/structural-differences.ts'
 import type { Admin, ObservedServer } from '../../pool/index.ts'
-import type { Command } from '../runtime/commands.ts'
+import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** A server as HAProxy has it at one moment. */
 export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'> & {
@@ -67,14 +67,18 @@ export interface Wanted {
  */
 export type Plan =
   | { readonly kind: 'nothing' }
-  | { readonly kind: 'runtime'; readonly out: readonly Command[]; readonly after: readonly Command[] }
+  | {
+      readonly kind: 'runtime'
+      readonly out: readonly RuntimeCommand[]
+      readonly after: readonly RuntimeCommand[]
+    }
   | ReloadPlan
 
 export interface ReloadPlan {
   readonly kind: 'reload'
   readonly reasons: readonly string[]
-  readonly out: readonly Command[]
-  readonly after: readonly Command[]
+  readonly out: readonly RuntimeCommand[]
+  readonly after: readonly RuntimeCommand[]
 }
 
 /** Maximum number of changed server lines in the reasons for a reload. */
@@ -157,7 +161,7 @@ function changedSetting(
 }
 
 /** Returns commands for changed keys of dynamic cookies. New and removed keys need a reload. */
-function cookieKeyChanges(loaded: Structure, wanted: Structure): Command[] {
+function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[] {
   const before = cookieKeys(loaded)
   return [...cookieKeys(wanted)]
     .filter(([backend, key]) => before.has(backend) && before.get(backend) !== key)
@@ -203,9 +207,9 @@ function downServers(running: Running, wanted: Wanted): Set<string> {
 }
 
 /** Lists the commands for a new worker that has just loaded the file. */
-function afterReload(running: Running, wanted: Wanted): Command[] {
+function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
   const phases: Phases = { out: [], settings: [], states: [] }
-  const healthCommands: Command[] = []
+  const healthCommands: RuntimeCommand[] = []
   const down = downServers(running, wanted)
   const disabledByMuster = new Set(serversToDisableInFile(running, wanted)) // because they are down
   for (const [server, line] of serverLines(wanted.config)) {
@@ -235,10 +239,10 @@ function endpointKey(server: string, { ip = '', port = 0 }: Pick<ServerTarget, '
 
 /** Commands in the order in which they are sent. `out` takes servers out of traffic. */
 interface Phases {
-  readonly out: Command[]
+  readonly out: RuntimeCommand[]
   /** Addresses, weights and connection limits. */
-  readonly settings: Command[]
-  readonly states: Command[]
+  readonly settings: RuntimeCommand[]
+  readonly states: RuntimeCommand[]
 }
 
 /**

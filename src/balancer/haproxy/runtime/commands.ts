@@ -3,7 +3,7 @@ import type { AttachmentCommand } from '../file/attachments.ts'
 import type { Admin, ObservedServer } from '../../pool/index.ts'
 
 /** A change that HAProxy's runtime socket can make. */
-export type Command =
+export type RuntimeCommand =
   | AttachmentCommand
   | { readonly kind: 'cookie-key'; readonly backend: string; readonly key: string }
   | { readonly kind: 'state'; readonly server: string; readonly to: Admin }
@@ -13,7 +13,7 @@ export type Command =
   | { readonly kind: 'maxconn'; readonly server: string; readonly to: number }
 
 /** Returns the line for HAProxy's socket. The command's fields must be valid. */
-export function commandLine(command: Command): string {
+export function commandLine(command: RuntimeCommand): string {
   switch (command.kind) {
     case 'state':
       return `set server ${command.server} state ${command.to}`
@@ -44,12 +44,12 @@ export function commandLine(command: Command): string {
 }
 
 /** Returns the text that follows the line of a command. Only `set ssl cert` has one. */
-export function payloadOf(command: Command): string | undefined {
+export function payloadOf(command: RuntimeCommand): string | undefined {
   return command.kind === 'set ssl cert' ? command.pem : undefined
 }
 
 /** @throws UnknownReplyError unless the reply means success */
-export function assertSuccess(command: Command, reply: string): void {
+export function assertSuccess(command: RuntimeCommand, reply: string): void {
   const text = reply.replace(/^\[\d\]:\s*/, '').trim() // without the severity
   if (text === '' || SUCCESS[command.kind]?.test(text) === true) return
   const line = commandLine(command).slice(0, 200)
@@ -59,7 +59,7 @@ export function assertSuccess(command: Command, reply: string): void {
 }
 
 /** Replies of HAProxy 2.6 and 3.x that mean success, besides an empty reply. */
-const SUCCESS: Partial<Record<Command['kind'], RegExp>> = {
+const SUCCESS: Partial<Record<RuntimeCommand['kind'], RegExp>> = {
   addr: /^(nothing changed|(IP changed from|no need to change the (addr|port)|port changed from))/,
   'set ssl cert': /^Transaction (created|updated) for certificate /,
   'commit ssl cert': /Success!$/,

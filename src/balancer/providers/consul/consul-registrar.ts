@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
-import { type Endpoint, HttpClient, StatusError } from '../../../base/outbound/index.ts'
+import { type RemoteAddress, HttpClient, StatusError } from '../../../base/outbound/index.ts'
 import {
   type CreateRegistrar,
   isIdOf,
@@ -62,7 +62,7 @@ class ConsulRegistrar implements Registrar {
 
   async set(instances: readonly Registered[], signal: AbortSignal): Promise<void> {
     const { endpoints } = await connectToConsul(this.#context)
-    const isCurrent = ({ name }: Endpoint) => Number(name === this.#current)
+    const isCurrent = ({ name }: RemoteAddress) => Number(name === this.#current)
     const failures: unknown[] = []
     for (const endpoint of endpoints.toSorted((a, b) => isCurrent(b) - isCurrent(a))) {
       try {
@@ -82,7 +82,7 @@ class ConsulRegistrar implements Registrar {
   }
 
   /** Changes come before renewals, because a stop waits for them. */
-  async #setAt(endpoint: Endpoint, instances: readonly Registered[], signal: AbortSignal) {
+  async #setAt(endpoint: RemoteAddress, instances: readonly Registered[], signal: AbortSignal) {
     this.#cleaning.get(endpoint.name)?.abort()
     this.#clean.delete(endpoint.name)
     const ask = this.#askerOf(endpoint, signal)
@@ -113,7 +113,7 @@ class ConsulRegistrar implements Registrar {
   }
 
   /** Works in the background, because the address may be dead. The next `set` tries again. */
-  async #cleanUp(endpoint: Endpoint): Promise<void> {
+  async #cleanUp(endpoint: RemoteAddress): Promise<void> {
     const { name } = endpoint
     if (this.#clean.has(name) || this.#cleaning.has(name)) return
     const cleaning = new AbortController()
@@ -137,7 +137,7 @@ class ConsulRegistrar implements Registrar {
     return new Map(own)
   }
 
-  #entryOf({ id, ip, port, weight, tags, isDraining }: Registered, { name }: Endpoint) {
+  #entryOf({ id, ip, port, weight, tags, isDraining }: Registered, { name }: RemoteAddress) {
     return {
       ID: id,
       Name: this.#service,
@@ -155,7 +155,7 @@ class ConsulRegistrar implements Registrar {
     }
   }
 
-  #askerOf(endpoint: Endpoint, signal: AbortSignal): Ask {
+  #askerOf(endpoint: RemoteAddress, signal: AbortSignal): Ask {
     const connect = async () => ({ ...(await connectToConsul(this.#context)), endpoints: [endpoint] })
     const client = new HttpClient(this.#context.clock, connect)
     return async (method, path, schema, more) => {

@@ -14,7 +14,7 @@ import {
   printable,
   problemTexts,
   readContainer,
-  type Reading,
+  type ParsedLabels,
   refused,
   routeKey,
   type LabeledPort,
@@ -24,7 +24,7 @@ import type { ContainerReason } from '../../routes/sentences.ts'
 
 /** The part of a container that only changes with its name. */
 export interface Known {
-  readonly reading: Reading
+  readonly reading: ParsedLabels
   readonly project: string | undefined
   readonly service: string | undefined
   /** The command of its health check. */

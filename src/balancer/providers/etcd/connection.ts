@@ -2,7 +2,7 @@
 import {
   asksForTls,
   type Connection,
-  type Login,
+  type Credentials,
   readFlag,
   readLogin,
   readTls,
@@ -37,7 +37,7 @@ export async function connectionTo(access: RegistryAccess): Promise<Connection> 
 }
 
 /** @throws an error for the operator */
-export async function loginTo({ env, settings }: RegistryAccess): Promise<Login | undefined> {
+export async function loginTo({ env, settings }: RegistryAccess): Promise<Credentials | undefined> {
   const { ETCDCTL_USER: user, ETCDCTL_PASSWORD: password } = env
   if (user === undefined || settings.etcd?.user !== undefined) return await readLogin(settings.etcd)
   if (password !== undefined) return { user, password }

@@ -3,7 +3,7 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Registry } from '../registry.ts'
-import { joinReadings, type Reading, readStored } from '../stored-entries.ts'
+import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts'
 import { EtcdClient, toPrefix } from './client.ts'
 
 export const startEtcdProvider: StartProvider<string> = (prefix, context, scope) =>
@@ -16,7 +16,7 @@ export function etcdRegistry(written: string, context: PoolContext): Registry {
     provider: 'etcd',
     list: `etcd's prefix ${prefix}`,
     async *watch(signal) {
-      const readings = new Map<string, Reading>()
+      const readings = new Map<string, ParsedEntry>()
       const put = ({ key, value }: { key: Buffer; value: Buffer }) => {
         const name = key.toString().slice(prefix.length)
         readings.set(key.toString('latin1'), readStored(name, value, context.usesTls))

@@ -10,7 +10,7 @@ import {
   sleep,
   withTimeout,
 } from '../../../base/tools/index.ts'
-import type { Cause } from '../../haproxy/index.ts'
+import type { PassCause } from '../../haproxy/index.ts'
 import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
 import type { Listing, PoolContext, Provider } from '../provider.ts'
 import { HostAddresses } from '../drivers/host-addresses.ts'
@@ -45,7 +45,7 @@ class FileProvider implements Provider {
   readonly #path: string
   readonly #context: PoolContext
   readonly #addresses: HostAddresses
-  readonly #changes: Listeners<readonly Cause[]>
+  readonly #changes: Listeners<readonly PassCause[]>
   #listing: Listing = { unknown: 'it has not been read yet' }
   /** A read that hangs keeps one of Node's four threads. So no second one begins. */
   #reading: Promise<string> | undefined
@@ -69,7 +69,7 @@ class FileProvider implements Provider {
     return this.#listing
   }
 
-  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     return this.#changes.add(listener)
   }
 

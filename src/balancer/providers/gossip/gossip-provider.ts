@@ -1,6 +1,6 @@
 import { type Clock, Listeners, type Log, type Scope } from '../../../base/tools/index.ts'
 import { mayHaveServers } from '../../../cluster/tags/index.ts'
-import type { BalancerSettings, Cause } from '../../haproxy/index.ts'
+import type { BalancerSettings, PassCause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../../gossip/memberlist/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'
 import { type GossipBackend, isMemberEvent, type SerfEvent } from '../../../gossip/serf/index.ts'
@@ -31,9 +31,9 @@ export class GossipProvider implements Provider {
   readonly #deps: GossipDeps
   readonly #view: ServerView
   readonly #pings: MemberPings | undefined
-  readonly #changes: Listeners<readonly Cause[]>
+  readonly #changes: Listeners<readonly PassCause[]>
   /** Changes of members since the last report. */
-  #causes: Cause[] = []
+  #causes: PassCause[] = []
   #joinedAtMs: number | undefined
 
   /** The end of `scope` stops the provider. */
@@ -74,7 +74,7 @@ export class GossipProvider implements Provider {
     return { servers, ring: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
   }
 
-  onChange(listener: (causes: readonly Cause[]) => void): () => void {
+  onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     return this.#changes.add(listener)
   }
 

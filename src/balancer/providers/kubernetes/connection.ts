@@ -9,7 +9,7 @@ import {
   toEndpoint,
 } from '../../../base/outbound/index.ts'
 import type { PoolContext, RegistryAccess } from '../provider.ts'
-import { type Profile, readKubeconfig } from './kubeconfig.ts'
+import { type KubeProfile, readKubeconfig } from './kubeconfig.ts'
 
 const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
 
@@ -46,7 +46,7 @@ export async function connectToKubernetes(
   }
 }
 
-async function readProfile({ settings, env, distrustOf }: Access): Promise<Profile | undefined> {
+async function readProfile({ settings, env, distrustOf }: Access): Promise<KubeProfile | undefined> {
   const { kubeconfig, context, address, token_file, cert_file } = settings.kubernetes ?? {}
   const needsUser = token_file === undefined && cert_file === undefined
   const named = kubeconfig === undefined ? env['KUBECONFIG']?.split(':').filter(Boolean) : [kubeconfig]
@@ -67,7 +67,7 @@ async function readProfile({ settings, env, distrustOf }: Access): Promise<Profi
   return profile
 }
 
-async function readServiceAccount(env: Access['env'], needsUser: boolean): Promise<Profile> {
+async function readServiceAccount(env: Access['env'], needsUser: boolean): Promise<KubeProfile> {
   const { KUBERNETES_SERVICE_HOST: host = '', KUBERNETES_SERVICE_PORT: port = '443' } = env
   const server = `https://${isIPv6(host) ? `[${host}]` : host}:${port}`
   const read = (name: string) =>

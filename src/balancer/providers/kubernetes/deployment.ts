@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { type Clock, joinNames } from '../../../base/tools/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import type { KubernetesApi } from './api.ts'
-import { Service } from './slices.ts'
+import { KubernetesService } from './slices.ts'
 
 /** The list of all deployments can have megabytes, so it is not read for each look. */
 const SEARCH_EVERY_MS = 30_000
@@ -84,7 +84,7 @@ export class DeploymentWorkload implements Workload {
   /** A switch from blue to green changes the selector. So it is read each time. */
   async #search(signal: AbortSignal): Promise<string> {
     const { service: serviceName } = this.#names
-    const service = await this.#api.get('services', serviceName, Service, signal)
+    const service = await this.#api.get('services', serviceName, KubernetesService, signal)
     if (service === undefined)
       throw new Error(`namespace ${await this.#api.namespace()} has no service ${serviceName}`)
     const wanted = Object.entries(service.spec.selector ?? {})

@@ -6,7 +6,7 @@ import { hasCode, quoteLine } from '../../../base/tools/index.ts'
 import { readSmallFile, readToken, type Tls } from '../../../base/outbound/index.ts'
 
 /** A cluster, and who the agent is there. */
-export interface Profile {
+export interface KubeProfile {
   readonly server?: string | undefined
   readonly namespace?: string | undefined
   readonly tls: Tls
@@ -57,7 +57,7 @@ interface KubeconfigOptions {
 export async function readKubeconfig(
   paths: readonly string[],
   { context: wanted, needsUser, assertTrusted }: KubeconfigOptions,
-): Promise<Profile | undefined> {
+): Promise<KubeProfile | undefined> {
   const files = (await Promise.all(paths.map(readOneFile))).flat()
   if (files.length === 0) return undefined
   const find = (kind: Kind, name: string | undefined): Item => {

@@ -7,7 +7,7 @@ import type { Entries, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
 import { KubernetesApi, WATCH_MS } from './api.ts'
 import { DeploymentWorkload } from './deployment.ts'
-import { Service, Slice, toEntries, whyEmpty } from './slices.ts'
+import { KubernetesService, Slice, toEntries, whyEmpty } from './slices.ts'
 
 type FromKubernetes = NonNullable<From['kubernetes']>
 
@@ -52,12 +52,12 @@ class KubernetesRegistry implements Registry {
    * empty. That also finds an API server without its etcd, whose watches stay silent.
    */
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
-    let service: Service | undefined
+    let service: KubernetesService | undefined
     let lastShape = ''
     for await (const { slices, isNewWatch } of this.#followSlices(signal)) {
       const shape = shapeOf(slices)
       if (isNewWatch || shape !== lastShape || service === undefined)
-        service = (await this.#api.get('services', this.#name, Service, signal))?.spec
+        service = (await this.#api.get('services', this.#name, KubernetesService, signal))?.spec
       lastShape = shape
       yield await this.#entriesOf(service, slices, signal)
     }
@@ -99,7 +99,7 @@ class KubernetesRegistry implements Registry {
   }
 
   async #entriesOf(
-    service: Service | undefined,
+    service: KubernetesService | undefined,
     slices: readonly Slice[],
     signal: AbortSignal,
   ): Promise<Entries> {

@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { joinNames, quoteLine } from '../../../base/tools/index.ts'
 import type { Entries, Entry } from '../registry.ts'
 
-export const Service = z.object({
+export const KubernetesService = z.object({
   spec: z.object({
     type: z.string().optional(),
     selector: z.record(z.string(), z.string()).optional(),
@@ -19,7 +19,7 @@ export const Service = z.object({
       .default([]),
   }),
 })
-export type Service = z.output<typeof Service>['spec']
+export type KubernetesService = z.output<typeof KubernetesService>['spec']
 
 const Endpoint = z.object({
   // Only the first address counts, as for kube-proxy.
@@ -73,7 +73,7 @@ function toEndpoint(given: unknown) {
  * @throws if it is not clear which port is meant
  */
 export function toEntries(
-  service: Service,
+  service: KubernetesService,
   slices: readonly Slice[],
   wanted?: string | number,
 ): Entries {
@@ -105,13 +105,20 @@ export function toEntries(
 }
 
 /** A service with two IP families lists each pod twice. */
-function inFirstFamily(slice: Slice, { ipFamilies: [first] = [] }: Service, all: readonly Slice[]) {
+function inFirstFamily(
+  slice: Slice,
+  { ipFamilies: [first] = [] }: KubernetesService,
+  all: readonly Slice[],
+) {
   const isSecond = slice.addressType !== first && all.some(({ addressType }) => addressType === first)
   return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
 }
 
 /** Slices have the pods' own port numbers, under the names of the service's ports. @returns undefined if it has none */
-function portNameOf({ ports }: Service, wanted: string | number | undefined): string | undefined {
+function portNameOf(
+  { ports }: KubernetesService,
+  wanted: string | number | undefined,
+): string | undefined {
   if (ports.length === 0 && wanted === undefined) return undefined
   const tcp = ports.filter(({ protocol }) => protocol === 'TCP')
   const [found, second] = tcp.filter(({ name, port }) => [undefined, name, port].includes(wanted))
@@ -126,7 +133,7 @@ function portNameOf({ ports }: Service, wanted: string | number | undefined): st
 }
 
 /** Says why a service has no endpoint. */
-export function whyEmpty({ selector = {} }: Service): string {
+export function whyEmpty({ selector = {} }: KubernetesService): string {
   const labels = Object.entries(selector).map(pair => pair.join('='))
   return labels.length === 0
     ? 'it has no selector, and no EndpointSlice has an address for it'

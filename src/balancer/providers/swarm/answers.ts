@@ -8,7 +8,7 @@ const listOf = <T extends z.ZodType>(item: T) =>
     .nullish()
     .transform(items => items ?? [])
 
-export const Service = z.object({
+export const SwarmService = z.object({
   ID: id,
   Version: z.object({ Index: z.number() }),
   Spec: z.object({
@@ -18,7 +18,7 @@ export const Service = z.object({
   }),
   UpdateStatus: z.object({ State: z.string().optional() }).optional(),
 })
-export type Service = z.output<typeof Service>
+export type SwarmService = z.output<typeof SwarmService>
 
 export const Task = z.object({
   ID: id,

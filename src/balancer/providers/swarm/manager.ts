@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/index.ts'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
-import { Node, Service } from './answers.ts'
+import { Node, SwarmService } from './answers.ts'
 import { connectToSwarm, versionPrefix } from './connection.ts'
 
 /**
@@ -45,7 +45,7 @@ export class Manager {
     const missing = () =>
       new NoServiceError(`Swarm does not know the service ${name}; in a stack, its name is STACK_NAME`)
     const path = `/services/${encodeURIComponent(name)}`
-    const { value: service, text } = await this.#ask({ path, signal }, Service).catch(
+    const { value: service, text } = await this.#ask({ path, signal }, SwarmService).catch(
       (failure: unknown) => {
         throw hasStatus(failure, 404) ? missing() : failure
       },
@@ -56,7 +56,7 @@ export class Manager {
   }
 
   /** Keeps the credentials for the image's registry. @param spec the whole `Spec`, as JSON */
-  async update({ ID, Version }: Service, spec: string, signal: AbortSignal): Promise<void> {
+  async update({ ID, Version }: SwarmService, spec: string, signal: AbortSignal): Promise<void> {
     const query = { version: Version.Index, registryAuthFrom: 'spec' }
     const body = Buffer.from(spec)
     await this.#ask(

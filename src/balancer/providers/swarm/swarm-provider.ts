@@ -5,7 +5,7 @@ import type { From } from '../../pool/schema.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
-import { type Node, type Service, Task } from './answers.ts'
+import { type Node, type SwarmService, Task } from './answers.ts'
 import { ownIps } from '../drivers/own-ips.ts'
 import { hasStatus, Manager, NoServiceError } from './manager.ts'
 import { isWanted, toEntries } from './tasks.ts'
@@ -85,7 +85,7 @@ class ServiceWatch {
     return (await this.#manager.nodes([...this.#nodes.keys()], this.#signal)).length > 0
   }
 
-  async #service(): Promise<Service> {
+  async #service(): Promise<SwarmService> {
     return (await this.#manager.service(this.#from.service, this.#signal)).service
   }
 

@@ -1,7 +1,7 @@
 /** Reads and sets the replicas of a service. */
 import { StatusError } from '../../../base/outbound/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
-import type { Service } from './answers.ts'
+import type { SwarmService } from './answers.ts'
 import type { Manager } from './manager.ts'
 
 /** Swarm refuses an update if the service has changed since it was read. */
@@ -38,7 +38,7 @@ export function serviceWorkload(manager: Manager, name: string): Workload {
   }
 }
 
-function stateOf({ Spec, UpdateStatus }: Service): WorkloadState {
+function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
   const name = `service ${Spec.Name}`
   if (Spec.Mode.Replicated === undefined)
     throw new Error(

@@ -1,10 +1,10 @@
 /** The calls of ZooKeeper that Muster needs. All exist since version 3.4, so it uses no persistent watches. */
 import { type Deps, quoteLine } from '../../../base/tools/index.ts'
-import type { Endpoint } from '../../../base/outbound/index.ts'
+import type { RemoteAddress } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
-import type { Field, Reader } from './codec.ts'
+import type { JuteField, Reader } from './codec.ts'
 import { type Ensemble, ensembleOf } from './connection.ts'
-import { type Reply, Session } from './drivers/session.ts'
+import { type ZooKeeperReply, Session } from './drivers/session.ts'
 
 const OP = { create: 1, delete: 2, exists: 3, getData: 4, setData: 5, getChildren: 8, multi: 14 }
 const CODE = { ok: 0, noNode: -101, noAuth: -102, nodeExists: -110 }
@@ -52,7 +52,7 @@ export class Connector {
     for (let left = endpoints.length; ; left--) {
       const session = await Session.connect({
         clock: this.#context.clock,
-        endpoint: endpoints[this.#turn++ % endpoints.length] as Endpoint,
+        endpoint: endpoints[this.#turn++ % endpoints.length] as RemoteAddress,
         tls,
         timeoutMs,
         onEvent: path => onEvent?.(path.slice(chroot.length)),
@@ -130,7 +130,7 @@ export class ZooKeeperClient {
 
   /** Takes the node of another session over. It is one transaction, so no list lacks the node. */
   async replaceEphemeral(path: string, data: string): Promise<void> {
-    const step = (op: number, ...fields: Field[]) => [op, false, -1, this.#whole(path), ...fields]
+    const step = (op: number, ...fields: JuteField[]) => [op, false, -1, this.#whole(path), ...fields]
     const steps = [
       ...step(OP.delete, ANY_VERSION),
       ...step(OP.create, data, ...this.#acl(), MODE.ephemeral),
@@ -159,7 +159,7 @@ export class ZooKeeperClient {
     return value
   }
 
-  #ask(op: number, fields: readonly Field[]): Promise<number> {
+  #ask(op: number, fields: readonly JuteField[]): Promise<number> {
     return this.session.ask(op, fields, ({ code }) => code)
   }
 
@@ -176,7 +176,7 @@ export class ZooKeeperClient {
     )
   }
 
-  #acl(): readonly Field[] {
+  #acl(): readonly JuteField[] {
     return this.#ensemble.login === undefined ? OPEN_ACL : OWNER_ACL
   }
 
@@ -190,7 +190,7 @@ export class ZooKeeperClient {
 }
 
 /** If a transaction fails, each of its steps has the type -1 and a code. */
-function codeOfMulti({ code, body }: Reply): number {
+function codeOfMulti({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {
     const [type, isDone] = [body.int(), body.flag(), body.int()]

@@ -3,7 +3,7 @@ import { type AddressInfo, createServer } from 'node:net'
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { poolContext } from '../../../../test/support/provider-conformance.ts'
-import { encodeFrame, type Field, FRAME_BYTES_MAX, Frames, Reader, WireError } from './codec.ts'
+import { encodeFrame, type JuteField, FRAME_BYTES_MAX, Frames, Reader, WireError } from './codec.ts'
 import { zooKeeperRegistry } from './zookeeper-provider.ts'
 
 const buffer = fc.uint8Array().map(bytes => Buffer.from(bytes))
@@ -18,7 +18,7 @@ const field = fc.oneof(
 /** Small numbers look like lengths, so this garbage gets further than random bytes. */
 const garbage = fc.array(fc.oneof(fc.integer({ min: -2, max: 9 }), field)).map(encodeFrame)
 
-function readLike(reader: Reader, like: Field): Field {
+function readLike(reader: Reader, like: JuteField): JuteField {
   if (typeof like === 'number') return reader.int()
   if (typeof like === 'bigint') return reader.long()
   if (typeof like === 'boolean') return reader.flag()

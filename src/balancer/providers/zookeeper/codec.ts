@@ -7,13 +7,13 @@ export const FRAME_BYTES_MAX = 4 * 2 ** 20
 export class WireError extends Error {}
 
 /** A number has 4 bytes, and a bigint has 8. */
-export type Field = number | bigint | boolean | string | Buffer
+export type JuteField = number | bigint | boolean | string | Buffer
 
-export function encodeFrame(fields: readonly Field[]): Buffer {
+export function encodeFrame(fields: readonly JuteField[]): Buffer {
   return encodeField(Buffer.concat(fields.map(encodeField)))
 }
 
-function encodeField(field: Field): Buffer {
+function encodeField(field: JuteField): Buffer {
   if (typeof field === 'string') return encodeField(Buffer.from(field))
   if (typeof field === 'boolean') return Buffer.of(Number(field))
   if (typeof field === 'object') return Buffer.concat([encodeField(field.length), field])

@@ -1,8 +1,8 @@
 /** Finds the way to ZooKeeper in `providers.zookeeper`. Its tools have no variables for that. */
 import {
   asksForTls,
-  type Endpoint,
-  type Login,
+  type RemoteAddress,
+  type Credentials,
   readLogin,
   readTls,
   type Secret,
@@ -14,11 +14,11 @@ import type { RegistryAccess } from '../provider.ts'
 const PORT = 2181
 
 export interface Ensemble {
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly RemoteAddress[]
   /** Comes before each path. Empty, or like `/prod`. */
   readonly chroot: string
   readonly tls: Tls
-  readonly login: Login | undefined
+  readonly login: Credentials | undefined
   readonly secret: Secret
 }
 

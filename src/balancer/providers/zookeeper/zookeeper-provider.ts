@@ -4,7 +4,7 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
 import type { Entries, Registry } from '../registry.ts'
-import { joinReadings, type Reading, readStored } from '../stored-entries.ts'
+import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts'
 import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
 
 const SESSION_MS = 15_000
@@ -46,7 +46,7 @@ class Children {
   readonly #path: string
   readonly #usesTls: boolean
   /** A child is here from the moment when it is asked for. So no event between the answer and its use is missed. */
-  #readings = new Map<string, Promise<Reading | undefined>>()
+  #readings = new Map<string, Promise<ParsedEntry | undefined>>()
   #change = deferred()
 
   constructor(path: string, usesTls: boolean) {
@@ -73,7 +73,7 @@ class Children {
       throw new Error(`it has ${names.length} children, more than ${ENTRIES_MAX}`)
     const paths = new Set(names.map(name => `${this.#path}/${name}`))
     this.#readings = new Map([...this.#readings].filter(([path]) => paths.has(path)))
-    const readings: Reading[] = []
+    const readings: ParsedEntry[] = []
     for (let from = 0; from < names.length; from += BATCH_SIZE) {
       const batch = names.slice(from, from + BATCH_SIZE).map(name => this.#readingOf(client, name))
       readings.push(...(await Promise.all(batch)).flatMap(reading => reading ?? []))
@@ -81,7 +81,7 @@ class Children {
     return joinReadings(readings, 'the node has no children')
   }
 
-  #readingOf(client: ZooKeeperClient, name: string): Promise<Reading | undefined> {
+  #readingOf(client: ZooKeeperClient, name: string): Promise<ParsedEntry | undefined> {
     const path = `${this.#path}/${name}`
     const reading = this.#readings.get(path) ?? this.#readChild(client, name, path)
     this.#readings.set(path, reading)
@@ -89,7 +89,11 @@ class Children {
   }
 
   /** A read that fails sets no watch, so its result is not kept. */
-  async #readChild(client: ZooKeeperClient, name: string, path: string): Promise<Reading | undefined> {
+  async #readChild(
+    client: ZooKeeperClient,
+    name: string,
+    path: string,
+  ): Promise<ParsedEntry | undefined> {
     try {
       const node = await client.data(path)
       if (node === undefined) this.#readings.delete(path)

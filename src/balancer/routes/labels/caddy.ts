@@ -10,7 +10,7 @@ import {
   listOf,
   NOTHING,
   poolNameFor,
-  type Reading,
+  type ParsedLabels,
   toNumber,
   whyPortIsNeeded,
   withRest,
@@ -28,7 +28,7 @@ const ADDRESS = /^(?:https?:\/\/)?([*\w.-]+)(?::(?:80|443))?$/
 const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
 
 /** Reads sites that pass all requests on: `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`. */
-export function readCaddy(container: ContainerFacts): Reading {
+export function readCaddy(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'caddy')
   const own = () => given.rest().filter(label => OF_CADDY.test(label))
   // Caddy's own container has its global options in such labels.

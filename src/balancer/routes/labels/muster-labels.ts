@@ -7,7 +7,7 @@ import {
   type LabelProblem,
   listOf,
   poolNameFor,
-  type Reading,
+  type ParsedLabels,
   refused,
   toNumber,
   whyPortIsNeeded,
@@ -17,7 +17,7 @@ import { LABEL_POOL_PREFIX } from '../route-group.ts'
 const LABELS = ['pool', 'port', 'weight', 'host', 'path'].map(name => `muster.${name}`)
 
 /** Reads the labels `muster.pool`, `.port`, `.weight`, `.host` and `.path`. */
-export function readMusterLabels(container: ContainerFacts): Reading {
+export function readMusterLabels(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'muster.')
   const path = given.take('muster.path')
   const routes = listOf(given.take('muster.host') ?? '').map(host => ({ host, path }))
@@ -27,7 +27,7 @@ export function readMusterLabels(container: ContainerFacts): Reading {
   const problems: LabelProblem[] = given
     .rest()
     .map(label => ({ label, problem: `is not known${hintFor(label, LABELS)}` }))
-  const refuse = (label: string, problem: string): Reading => {
+  const refuse = (label: string, problem: string): ParsedLabels => {
     return refused(routes, [...problems, { label, problem, isRefusal: true }])
   }
   const isSite = routes.length > 0

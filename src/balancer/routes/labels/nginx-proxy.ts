@@ -5,7 +5,7 @@ import {
   type LabelProblem,
   listOf,
   poolNameFor,
-  type Reading,
+  type ParsedLabels,
   refused,
   toNumber,
   whyPortIsNeeded,
@@ -39,7 +39,7 @@ const REFUSED: Readonly<Record<string, string>> = {
 }
 
 /** Reads the variables of nginx-proxy: `VIRTUAL_HOST`, `VIRTUAL_PORT`, `VIRTUAL_PATH` and `VIRTUAL_PROTO`. */
-export function readNginxProxy(container: ContainerFacts): Reading {
+export function readNginxProxy(container: ContainerFacts): ParsedLabels {
   const { env, labels, ports, isOnHostNetwork } = container
   const { VIRTUAL_PORT: portText, VIRTUAL_PROTO: protocol = 'http', VIRTUAL_PATH: prefix = '/' } = env
   const problems: LabelProblem[] = []
@@ -62,7 +62,7 @@ export function readNginxProxy(container: ContainerFacts): Reading {
     hosts.add(host.toLowerCase())
   const path = prefix === '/' || prefix.startsWith('~') ? undefined : `${prefix}*`
   const routes = [...hosts].map(host => ({ host, path }))
-  const refuse = (label: string, problem: string): Reading => {
+  const refuse = (label: string, problem: string): ParsedLabels => {
     report(label, problem)
     return withRest(
       refused(routes, problems),

@@ -9,7 +9,7 @@ import {
   type LabeledRoute,
   type LabelProblem,
   NOTHING,
-  type Reading,
+  type ParsedLabels,
 } from './reading.ts'
 import { readTraefik } from './traefik.ts'
 
@@ -42,7 +42,7 @@ const SWITCHES_OFF = /^traefik\.enable=(?:0|f|false)$/i
  * these kinds has its effect, or is named in `problems`. Labels are written by others, so the result has only valid
  * hosts, paths and settings. The author of an image is not asked which requests it gets.
  */
-export function readContainer(container: ContainerFacts): Reading {
+export function readContainer(container: ContainerFacts): ParsedLabels {
   const { labels, env, image } = container
   const inherited = [...sameAsks(labels, image?.labels), ...sameAsks(env, image?.env)]
   const names = asksOf({ labels: without(labels, inherited), env: without(env, inherited) })
@@ -105,7 +105,7 @@ function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels
 }
 
 /** Leaves out what the schema of `muster.yaml` refuses. @param label is named in the problems */
-function valid(reading: Reading, label: string, earlier: readonly LabelProblem[]): Reading {
+function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProblem[]): ParsedLabels {
   const problems = [...earlier, ...reading.problems]
   const accepts = (pool: string, settings: object, route: object) => {
     const problem = schemaProblemOf(pool, settings, route)

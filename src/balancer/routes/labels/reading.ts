@@ -52,7 +52,7 @@ export interface LabelProblem {
 }
 
 /** All that the labels and variables of one container say. */
-export interface Reading {
+export interface ParsedLabels {
   readonly servers: readonly LabeledServer[]
   readonly routes: readonly LabeledRoute[]
   readonly problems: readonly LabelProblem[]
@@ -62,7 +62,7 @@ export interface Reading {
   readonly ranked?: readonly RankedRoute[] | undefined
 }
 
-export const NOTHING: Reading = { servers: [], routes: [], problems: [] }
+export const NOTHING: ParsedLabels = { servers: [], routes: [], problems: [] }
 
 const LABELS_CHARS_MAX = 400
 
@@ -76,7 +76,11 @@ export const CERTIFICATES =
  * Names the labels that a reader has not taken. One that is not known to be harmless could protect the site. Then
  * the container gets no requests.
  */
-export function withRest(reading: Reading, rest: readonly string[], harmless: Harmless): Reading {
+export function withRest(
+  reading: ParsedLabels,
+  rest: readonly string[],
+  harmless: Harmless,
+): ParsedLabels {
   const named = rest.map((label): LabelProblem => {
     const [, problem] = harmless.find(([pattern]) => pattern.test(label)) ?? []
     return problem === undefined
@@ -90,7 +94,7 @@ export function withRest(reading: Reading, rest: readonly string[], harmless: Ha
 }
 
 /** Makes the reading of a container that gets no requests. No other site may get those for its `routes`. */
-export function refused(routes: readonly Route[], problems: readonly LabelProblem[]): Reading {
+export function refused(routes: readonly Route[], problems: readonly LabelProblem[]): ParsedLabels {
   return { servers: [], routes: routes.map(({ host, path }) => ({ host, path })), problems }
 }
 

@@ -1,9 +1,11 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { groupKey, RouteGroup, ROUTES_MAX } from '../route-group.ts'
-import type { Reading } from './reading.ts'
+import type { ParsedLabels } from './reading.ts'
 
 /** Returns the routes that the containers of one host ask for. @param containers the oldest first */
-export function routeGroupsOf(containers: readonly { name: string; reading: Reading }[]): RouteGroup[] {
+export function routeGroupsOf(
+  containers: readonly { name: string; reading: ParsedLabels }[],
+): RouteGroup[] {
   const groups = new Map<string, RouteGroup>()
   let routesLeft = ROUTES_MAX
   for (const { name, reading } of containers)

@@ -2,7 +2,7 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../route-group.ts'
 import { printable } from './read-container.ts'
-import type { LabeledRoute, LabelProblem, RankedRoute, Reading } from './reading.ts'
+import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './reading.ts'
 
 /** Other routers can split a route into at most this many parts. Further parts get no requests. */
 const PARTS_MAX = 20
@@ -13,7 +13,7 @@ interface Rival extends RankedRoute {
 
 interface Container {
   readonly name: string
-  readonly reading: Reading
+  readonly reading: ParsedLabels
   /** Defined while the container does not run. */
   readonly standstill?: object | undefined
 }
@@ -41,7 +41,10 @@ export function withPriorities<T extends Container>(containers: readonly T[]): T
   }))
 }
 
-function remainder({ reading, standstill }: Container, rivalsFor: (host: string) => Rival[]): Reading {
+function remainder(
+  { reading, standstill }: Container,
+  rivalsFor: (host: string) => Rival[],
+): ParsedLabels {
   const problems: LabelProblem[] = []
   const routes = reading.routes.flatMap(route => {
     const own = rankOf(route, reading)
@@ -75,7 +78,7 @@ function remainder({ reading, standstill }: Container, rivalsFor: (host: string)
 }
 
 /** Finds the router of a route that has a pool. Of two routers, that for HTTPS counts. */
-function rankOf(route: LabeledRoute, { ranked = [] }: Reading): RankedRoute | undefined {
+function rankOf(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
   if (route.pool === undefined) return undefined
   const same = ranked.filter(other => other.pool === route.pool && ruleKey(other) === ruleKey(route))
   return same.find(({ isForHttps }) => isForHttps) ?? same[0]

@@ -11,7 +11,7 @@ import {
   NOTHING,
   poolNameFor,
   type RankedRoute,
-  type Reading,
+  type ParsedLabels,
   refused,
   toNumber,
   whyPortIsNeeded,
@@ -76,7 +76,7 @@ interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints'
 }
 
 /** Reads the labels of Traefik 2 and 3 for HTTP. */
-export function readTraefik(container: ContainerFacts): Reading {
+export function readTraefik(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'traefik.')
   const enable = given.take('traefik.enable') ?? (container.isExposedByDefault ? 'true' : undefined)
   if (flagOf(enable) === false) return { ...NOTHING, isOff: true }
@@ -117,7 +117,7 @@ export function readTraefik(container: ContainerFacts): Reading {
 }
 
 /** Version 1 has other rules, and has had no repairs since 2021. Only its host names are read. */
-function readVersion1(labels: readonly string[], given: Given): Reading {
+function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
   const problem =
     'is a label of Traefik 1. Write muster.host and muster.port, or the labels of Traefik 2 and 3'
   const hosts = labels.flatMap(label => {

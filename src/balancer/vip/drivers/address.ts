@@ -3,10 +3,10 @@ import { type Address, type Clock, type Log, messageOf } from '../../../base/too
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
 import type { Election } from '../election.ts'
-import type { Instance } from '../files.ts'
-import { type HostAddress, isIpv6, type Place } from '../place.ts'
+import type { VrrpInstance } from '../files.ts'
+import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
 import type { AddressProblem, Obstacle } from '../status.ts'
-import type { AddressFacts, Wanted } from '../view.ts'
+import type { AddressFacts, WantedVip } from '../view.ts'
 import { Watchdog } from '../watchdog.ts'
 
 export interface AddressDeps {
@@ -47,13 +47,13 @@ export class SharedAddress {
   readonly election: Election
   readonly watchdog = new Watchdog()
   /** The last place that was found. It stays while its interface is down, because keepalived waits for that. */
-  place: Place | undefined
+  place: VipPlace | undefined
   routerId: number
   isPlaced = false
   readonly #deps: AddressDeps
   readonly #running = new Map<Job, Promise<void>>()
   readonly #dueAtMs = new Map<Job, number>()
-  #wanted: Wanted | undefined
+  #wanted: WantedVip | undefined
   /** The interface that has the address, besides `lo`. */
   #foundOn: string | undefined
   #hasHook = false
@@ -111,7 +111,7 @@ export class SharedAddress {
    * Carries out a decision. Slow work goes on in the background, and asks for the next pass.
    * @param canWork false if programs or rights are missing
    */
-  apply(wanted: Wanted, facts: AddressFacts, canWork: boolean, nowMs: number): void {
+  apply(wanted: WantedVip, facts: AddressFacts, canWork: boolean, nowMs: number): void {
     const { ip, place, election } = this
     const { isVerified, isDraining } = election.memory
     this.#wanted = wanted
@@ -132,7 +132,7 @@ export class SharedAddress {
   }
 
   /** Returns undefined if keepalived cannot have this address. */
-  instance(): Instance | undefined {
+  instance(): VrrpInstance | undefined {
     const { ip, place, routerId } = this
     if (place === undefined || this.#wanted === undefined) return undefined
     const peers = this.#wanted.peers.filter(peer => peer !== place.source)
@@ -175,7 +175,7 @@ export class SharedAddress {
   }
 
   /** Asks by ARP whether another machine has the address. */
-  #probe(place: Place): void {
+  #probe(place: VipPlace): void {
     if (this.#hasAddress || !this.isPlaced) this.#owner = undefined
     else
       this.#start('probe', this.#owner?.mac === undefined ? 0 : PROBE_EVERY_MS, async () => {
@@ -193,7 +193,7 @@ export class SharedAddress {
       )
   }
 
-  #keepTable({ forwardTo }: Wanted, place: Place): void {
+  #keepTable({ forwardTo }: WantedVip, place: VipPlace): void {
     const { ip } = this
     const table = this.#table
     const via = forwardTo?.source
@@ -215,7 +215,7 @@ export class SharedAddress {
     })
   }
 
-  async #loadTable(via: Place): Promise<boolean> {
+  async #loadTable(via: VipPlace): Promise<boolean> {
     const { clock, log } = this.#deps
     // A cloud drops packets with a visitor's address. Clients would hang, instead of getting a reset.
     if (this.#hasHook || this.#obstacle === 'no-nft' || this.#obstacle === 'nft-refused') return false
@@ -231,7 +231,7 @@ export class SharedAddress {
     }
   }
 
-  async #check(place: Place): Promise<void> {
+  async #check(place: VipPlace): Promise<void> {
     const { ip } = this
     const { isFrontend, keepalived } = this.#deps
     const index = await network.indexOf(place.interface)

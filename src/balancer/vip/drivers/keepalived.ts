@@ -15,7 +15,7 @@ import {
   systemProgram,
 } from '../../../base/tools/index.ts'
 import { makeServiceSpec, type ServiceStatus, type Supervisor } from '../../../host/supervisor/index.ts'
-import { type Instance, keepalivedText, nameOf, priorityText } from '../files.ts'
+import { type VrrpInstance, keepalivedText, nameOf, priorityText } from '../files.ts'
 import type { AddressFacts } from '../view.ts'
 import { run } from './network.ts'
 import { writeNow } from './write-now.ts'
@@ -124,7 +124,7 @@ export class Keepalived {
    * Starts, reloads or stops keepalived. A reload moves no address.
    * @throws if keepalived refuses the file. Then it goes on with the old one
    */
-  async configure(instances: readonly Instance[], intervalMs: number): Promise<void> {
+  async configure(instances: readonly VrrpInstance[], intervalMs: number): Promise<void> {
     if (instances.length === 0) return this.#isSupervised ? await this.stop() : undefined
     const text = keepalivedText({
       directory: this.#directory,
@@ -193,7 +193,7 @@ export class Keepalived {
     return join(this.#directory, name)
   }
 
-  #noteInForce(text: string, instances: readonly Instance[]): void {
+  #noteInForce(text: string, instances: readonly VrrpInstance[]): void {
     const before = this.memory.instances
     this.memory.text = text
     this.memory.instances = {}

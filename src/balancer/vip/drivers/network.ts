@@ -5,7 +5,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { type Clock, sleep, systemProgram } from '../../../base/tools/index.ts'
 import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
-import { type HostAddress, isIpv6, type Place } from '../place.ts'
+import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
 
 const COMMAND_MS_MAX = 10_000
 /** About 600,000 lines of `ss`. */
@@ -86,7 +86,11 @@ export async function removeAddress(ip: string, from: string): Promise<void> {
  * Asks by ARP, or by neighbour discovery, whether a machine has the address. A datagram makes the kernel ask.
  * @returns that machine's hardware address
  */
-export async function findOwner(ip: string, place: Place, clock: Clock): Promise<string | undefined> {
+export async function findOwner(
+  ip: string,
+  place: VipPlace,
+  clock: Clock,
+): Promise<string | undefined> {
   const entry = ['to', ip, 'dev', place.interface]
   await run('ip', 'neighbour', 'flush', ...entry)
   const socket = createSocket(isIpv6(ip) ? 'udp6' : 'udp4').on('error', () => undefined)
@@ -148,7 +152,7 @@ export async function releaseAddress(ip: string): Promise<void> {
 }
 
 /** Replaces the address's table in one step. @param via undefined deletes it */
-export async function setTable(ip: string, via: Place | undefined): Promise<void> {
+export async function setTable(ip: string, via: VipPlace | undefined): Promise<void> {
   await run('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
 }
 
@@ -157,7 +161,7 @@ export function hasTable(ip: string): Promise<boolean> {
 }
 
 /** Asks the kernel whether it would take the table. Changes nothing. */
-export function canLoadTable(ip: string, via: Place): Promise<boolean> {
+export function canLoadTable(ip: string, via: VipPlace): Promise<boolean> {
   return succeeds(run('nft', '--check', tableText(ip, via)))
 }
 

@@ -7,7 +7,7 @@ import type { TlsFiles } from '../schema.ts'
 const FILE_BYTES_MAX = 2 ** 20
 
 /** One address of a server. */
-export interface Endpoint {
+export interface RemoteAddress {
   /** For people, such as `10.0.0.8:8500`. */
   readonly name: string
   readonly socket: { readonly host: string; readonly port: number } | { readonly socketPath: string }
@@ -28,7 +28,7 @@ export interface Tls {
 
 export interface Connection {
   /** At least one. */
-  readonly endpoints: readonly Endpoint[]
+  readonly endpoints: readonly RemoteAddress[]
   readonly tls: Tls
   /** With names in lower case. */
   readonly headers: Readonly<Record<string, string>>
@@ -42,7 +42,7 @@ export interface Connection {
  * @param usesTls for an address without `http://` or `https://`
  * @throws an error for the operator
  */
-export function toEndpoint(address: string, port: number, usesTls: boolean): Endpoint {
+export function toEndpoint(address: string, port: number, usesTls: boolean): RemoteAddress {
   const [, scheme = 'tcp', authority = '', path = ''] =
     /^(?:(\w+):\/\/)?([^/]*)(\/[!-~]*)?$/.exec(address.trim()) ?? []
   if (scheme === 'unix' && authority === '' && path !== '')
@@ -103,7 +103,7 @@ export function readFlag(
   throw new Error(`${name} must be true or false`)
 }
 
-export interface Login {
+export interface Credentials {
   readonly user: string
   readonly password: string
 }
@@ -111,7 +111,7 @@ export interface Login {
 /** A password can have spaces, so only the end of its line is cut off. @throws an error for the operator */
 export async function readLogin(
   given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
-): Promise<Login | undefined> {
+): Promise<Credentials | undefined> {
   const { user, password_file } = given
   if (user === undefined || password_file === undefined) return undefined
   const password = (await readSmallFile(password_file)).replace(/\r?\n$/, '')

@@ -3,7 +3,7 @@ import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest
 import type { Socket } from 'node:net'
 import type * as z from 'zod'
 import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.ts'
-import { type Connection, type Endpoint, networkProblem, tlsOptionsOf } from './connection.ts'
+import { type Connection, type RemoteAddress, networkProblem, tlsOptionsOf } from './connection.ts'
 import { localPortProblem } from './local-port.ts'
 
 /** Consul's answer for 5,000 instances has about 10 MiB. */
@@ -153,7 +153,7 @@ export class HttpClient {
     const { signal, timeoutMs = ANSWER_MS_MAX } = request
     signal.throwIfAborted()
     const turn = this.#turn
-    const target = connection.endpoints[turn % connection.endpoints.length] as Endpoint
+    const target = connection.endpoints[turn % connection.endpoints.length] as RemoteAddress
     const endpoint = target.name
     const { sent, content } = await prepare(target, connection, request)
     let isConnected = false
@@ -225,7 +225,7 @@ class NotConnectedError extends Error {}
 class GarbageError extends Error {}
 
 /** Begins to connect. Nothing is written before `sent.end`. */
-async function prepare(endpoint: Endpoint, connection: Connection, request: HttpRequest) {
+async function prepare(endpoint: RemoteAddress, connection: Connection, request: HttpRequest) {
   const { method = 'GET', path, query = {}, body } = request
   const parameters = new URLSearchParams(
     Object.entries(query).flatMap(([key, values]) =>

@@ -317,6 +317,6 @@ export const SummaryAnswer = z.object({
   summary: Summary.optional().describe('Absent if no balancer is alive.'),
 })
 
-export const Metrics = z
+export const PrometheusText = z
   .string()
   .describe('The text format of Prometheus. docs/dashboard.md lists the metrics.')

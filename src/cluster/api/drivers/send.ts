@@ -1,12 +1,12 @@
 import type { ServerResponse } from 'node:http'
 import type { RawAnswer } from '../endpoints.ts'
 import { errorAnswer, jsonOf } from '../respond.ts'
-import type { Route } from '../route.ts'
+import type { ApiRoute } from '../route.ts'
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 /** Sends an answer as JSON and without secrets, unless its route says otherwise. */
-export function send(response: ServerResponse, { status, body }: RawAnswer, route?: Route): void {
+export function send(response: ServerResponse, { status, body }: RawAnswer, route?: ApiRoute): void {
   const isMetrics = route?.format === 'metrics' && typeof body === 'string'
   const text = isMetrics ? body : `${jsonOf(body, route)}\n`
   response.writeHead(status, {

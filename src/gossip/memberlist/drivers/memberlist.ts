@@ -8,7 +8,7 @@ import {
   TickTimer,
   withTimeout,
 } from '../../../base/tools/index.ts'
-import type { Effect } from '../swim-types.ts'
+import type { SwimEffect } from '../swim-types.ts'
 import { UnknownKeySenders } from '../unknown-keys.ts'
 import type { Keyring } from '../wire/keyring.ts'
 import { isUp, type Member, META_BYTES_MAX, understandsCrc } from '../member.ts'
@@ -347,12 +347,12 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /** @param usesRetiredKey true if only a retired key could decrypt the received packet */
-  #perform(effects: readonly Effect[], usesRetiredKey = false): void {
+  #perform(effects: readonly SwimEffect[], usesRetiredKey = false): void {
     for (const effect of effects) this.#performOne(effect, usesRetiredKey)
     this.#tickTimer.schedule(this.#swim.nextTickMs())
   }
 
-  #performOne(effect: Effect, usesRetiredKey: boolean): void {
+  #performOne(effect: SwimEffect, usesRetiredKey: boolean): void {
     const { delegate, log } = this.#deps
     switch (effect.kind) {
       case 'send':

@@ -1,5 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { type Line, splitLines, textOf } from '../line-splitter.ts'
+import { type OutputLine, splitLines, textOf } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 import { timesPath } from './log-tail.ts'
@@ -132,7 +132,7 @@ export class LogReader implements Disposable {
     return begin + (length < 0 ? zeros.length : length)
   }
 
-  #linesBetween(begin: number, end: number): readonly Line[] {
+  #linesBetween(begin: number, end: number): readonly OutputLine[] {
     const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines

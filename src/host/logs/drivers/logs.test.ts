@@ -14,7 +14,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { until } from '../../../../lab/harness/wait.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
 import { LogTail } from './log-tail.ts'
-import { deleteOldLogs, type LogPage, type LogQuery, readLogs } from './logs.ts'
+import { deleteOldLogs, type ServiceLogPage, type LogQuery, readLogs } from './logs.ts'
 
 let directory: string
 let tails: LogTail[]
@@ -43,12 +43,12 @@ function tailOf(log: string, maxBytes = 2 ** 24): LogTail {
   return tail
 }
 
-const read = (query: Partial<LogQuery> = {}): LogPage =>
+const read = (query: Partial<LogQuery> = {}): ServiceLogPage =>
   readLogs(directory, { isWanted: () => true, ...query })
-const textsOf = ({ lines }: LogPage) => lines.map(({ text }) => text)
+const textsOf = ({ lines }: ServiceLogPage) => lines.map(({ text }) => text)
 
 /** Reads page after page, like a client that follows the log. */
-function readAll(first: LogPage): string[] {
+function readAll(first: ServiceLogPage): string[] {
   const texts = textsOf(first)
   for (let page = first; page.more; texts.push(...textsOf(page))) page = read({ after: page.next })
   return texts

@@ -25,7 +25,7 @@ export interface LogQuery {
 export type LogPositions = ReadonlyMap<string, number>
 
 /** A page has at most about 256 KiB of lines. */
-export interface LogPage {
+export interface ServiceLogPage {
   /** The lines, in the order of their times. */
   readonly lines: readonly ServiceLine[]
   readonly next: LogPositions
@@ -54,7 +54,7 @@ export function logNames(directory: string): string[] {
 }
 
 /** Reads lines of several services, also of those that do not run. */
-export function readLogs(directory: string, query: LogQuery): LogPage {
+export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
   using logs = new OpenLogs(directory, query)
   const positions = logs.positionsFor(query)
   const lines: ServiceLine[] = []

@@ -1,5 +1,5 @@
 import type { Deps } from '../../../base/tools/index.ts'
-import type { Attempt } from '../copy-log.ts'
+import type { CopyAttempt } from '../copy-log.ts'
 import type { SinkStatus } from '../record.ts'
 
 /** The pauses between warnings about a sink. The warnings are shipped, too, so without a pause each refused one would cause the next. */
@@ -21,7 +21,7 @@ export class SinkHealth {
     this.#deps = deps
   }
 
-  record(attempt: Attempt): void {
+  record(attempt: CopyAttempt): void {
     const nowMs = this.#deps.clock.nowMs()
     if ('problem' in attempt) {
       const problem = attempt.problem.slice(0, PROBLEM_CHARACTERS_MAX)

@@ -33,7 +33,7 @@ import { EndFile } from './end-file.ts'
 import {
   deleteOldLogs,
   logNames,
-  type LogPage,
+  type ServiceLogPage,
   type LogQuery,
   readLogs,
   serviceOf,
@@ -161,7 +161,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Reads what services have written, also earlier instances and services that are gone. */
-  readLogs(query: LogQuery): LogPage {
+  readLogs(query: LogQuery): ServiceLogPage {
     return readLogs(this.#config.stateDir, query)
   }
 

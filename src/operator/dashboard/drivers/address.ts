@@ -1,6 +1,6 @@
-/** The part of the address after `#`: `code` is a link's code, `at` a Unix time in ms, and the rest a `Place`. */
+/** The part of the address after `#`: `code` is a link's code, `at` a Unix time in ms, and the rest a `PagePlace`. */
 import { effect, untracked } from '@preact/signals'
-import { login, opened, past, type Place, place, search, wantedMs } from '../state.ts'
+import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
 import { type AgentError, ask, logIn } from './agent.ts'
 
 /** While somebody drags the slider, the agent is asked at most so often. */
@@ -34,7 +34,7 @@ export function followPast(): void {
 }
 
 /** Returns the address of a place, at the time that is shown. */
-export function linkTo({ site, view }: Place): string {
+export function linkTo({ site, view }: PagePlace): string {
   const words = Object.entries({ site, view, at: wantedMs.value }).filter(
     ([, value]) => value !== undefined,
   )

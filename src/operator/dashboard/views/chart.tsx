@@ -4,12 +4,12 @@ import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, MINUTE_MS, past, place, range, report } from '../state.ts'
 import { clock, DAY_MS, moment } from '../words.ts'
 
-export type Line = 'requests' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
+export type ChartLine = 'requests' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
 
 interface Props {
   readonly title: string
   /** The first line is the main one. */
-  readonly lines: readonly Line[]
+  readonly lines: readonly ChartLine[]
   readonly format: (value: number) => string
   /** The class for values that are a fault. They are drawn as bars. Empty for other values. */
   readonly tone: string
@@ -47,7 +47,7 @@ export function Chart({ title, lines, format, tone }: Props) {
   const yOf = (value: number) => (HEIGHT * (1 - value / top)).toFixed(1)
   const mark = (atMs: number | undefined, name: string) =>
     atMs !== undefined && atMs >= fromMs && <path class={name} d={`M${xOf(atMs)} 0V${HEIGHT}`} />
-  const runsOf = (line: Line) =>
+  const runsOf = (line: ChartLine) =>
     runsIn(points, line, stepMs).map(run =>
       run.map(point => [
         Math.min(WIDTH, Math.max(0, xOf(point.atMs + stepMs / 2))),
@@ -146,7 +146,7 @@ function within(atMs: number): number {
 }
 
 /** Splits the points at each step without a value. */
-function runsIn(points: readonly MetricPoint[], line: Line, stepMs: number): MetricPoint[][] {
+function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number): MetricPoint[][] {
   const runs: MetricPoint[][] = []
   for (const point of points.filter(point => point[line] !== undefined)) {
     const run = runs.at(-1) ?? []

@@ -8,7 +8,7 @@ import { rateBefore } from '../rate-before.ts'
 import { metricsOfPool, hasManySites, openSite } from '../sites.ts'
 import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
-import { Chart, type Line, pointed } from './chart.tsx'
+import { Chart, type ChartLine, pointed } from './chart.tsx'
 import { Mark } from './mark.tsx'
 
 const rate = (value: number): [string, string] => [amount(value), '/s']
@@ -117,7 +117,7 @@ function Heading() {
 
 interface MetricProps {
   readonly title: string
-  readonly lines: readonly Line[]
+  readonly lines: readonly ChartLine[]
   readonly value: number | undefined
   readonly parts: (value: number) => [number: string, unit: string]
   /** True if each value above 0 is a fault. */

@@ -14,10 +14,10 @@ import type { PoolCase } from '../alerts/types/pools.ts'
 import { requestCauseText } from '../alerts/types/requests.ts'
 import { type Evidence, type PoolOutcome, TrafficWatch } from '../traffic/traffic-watch.ts'
 import { type AlertGroup, Firing } from './firing.ts'
-import { explain, type Incident, Incidents, type Tally, tallyOf } from './incidents.ts'
+import { explain, type Incident, Incidents, type ImpactTally, tallyOf } from './incidents.ts'
 
 /** The impact on the users of one balancer. The numbers belong to `title`. With the impact `none`, that is over. */
-export interface BalancerImpact extends Tally {
+export interface BalancerImpact extends ImpactTally {
   readonly impact: Impact
   /** For example `web-2 crashed`. Empty if there was no fault in the last ten minutes. */
   readonly title: string

@@ -6,7 +6,7 @@ import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 import { type AlertGroup, overlap } from './firing.ts'
 
 /** The impacts of one fault on users, as numbers. */
-export interface Tally {
+export interface ImpactTally {
   readonly failed: number
   /** The time from the first failed request to the last one. */
   readonly failedSeconds: number
@@ -129,7 +129,7 @@ function isBetter(
   return known.isSymptom || overlap(best, known)
 }
 
-export function tallyOf(incidents: readonly Incident[]): Tally {
+export function tallyOf(incidents: readonly Incident[]): ImpactTally {
   const failed = sumOf(incidents, 'failed')
   const times = incidents.flatMap(({ failedMs }) => (failedMs ? [failedMs.first, failedMs.last] : []))
   const countOf = (status: number) =>

@@ -26,7 +26,7 @@ export interface Notified {
 }
 
 /** The state of the ring in one second. */
-export interface RingState {
+export interface NotifierInput {
   readonly summary: Summary
   /** The errors of all balancers. */
   readonly alerts: readonly SharedAlert[]
@@ -108,7 +108,7 @@ export class Notifier {
   }
 
   /** Call this each second. Never rejects. Resolves when the command has ended, if this call has started it. */
-  async update(state: RingState): Promise<void> {
+  async update(state: NotifierInput): Promise<void> {
     const nowMs = this.#deps.clock.nowMs()
     for (const notified of state.notified)
       if (notified.atMs > (this.#notified?.atMs ?? 0)) this.#adopt(notified)
@@ -144,7 +144,7 @@ export class Notifier {
     this.#stopped.abort()
   }
 
-  #see({ summary, alerts, hasFailedLast }: RingState, nowMs: number): void {
+  #see({ summary, alerts, hasFailedLast }: NotifierInput, nowMs: number): void {
     const outage = {
       id: OUTAGE,
       code: 'outage',

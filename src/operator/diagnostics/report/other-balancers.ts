@@ -15,7 +15,7 @@ interface Deps {
 }
 
 /** A balancer's view, with wall clock times of this node in place of ages. */
-export type View = NamedImpact &
+export type DatedBalancerView = NamedImpact &
   Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
 
 /** A request can get lost. So it is repeated, and a view counts only for some time. The status decides both. */
@@ -33,10 +33,10 @@ const TIMEOUT_MS = 1_000
 const BALANCERS_MAX = 16
 
 /** Keeps the views of the other balancers. An idle site without an error and without an open page asks nothing. */
-export class OtherBalancers {
+export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
-  readonly #heard = new Map<string, { readonly view: View; readonly atMs: number }>()
+  readonly #heard = new Map<string, { readonly view: DatedBalancerView; readonly atMs: number }>()
   /** The number of questions that each balancer has not answered, since its last answer. */
   readonly #misses = new Map<string, number>()
   /** The balancers that are being asked because they have changed. True: one has changed again since then. */
@@ -49,7 +49,7 @@ export class OtherBalancers {
   }
 
   /** @param ageMsMax older views do not count. Default: all that are still valid */
-  views(ageMsMax?: number): View[] {
+  views(ageMsMax?: number): DatedBalancerView[] {
     const { serf, clock } = this.#deps
     const alive = otherBalancers(serf)
     for (const name of this.#heard.keys()) if (!alive.includes(name)) this.#heard.delete(name)
@@ -82,7 +82,7 @@ export class OtherBalancers {
   }
 
   /** Asks the others if their views are old or needed, and tells them if this one has changed. Never throws. */
-  async exchange(own: View, needsRates: boolean): Promise<void> {
+  async exchange(own: DatedBalancerView, needsRates: boolean): Promise<void> {
     const { serf, clock } = this.#deps
     const others = otherBalancers(serf)
     const alerts = own.alerts.map(({ id, title, isInhibited }) => [id, title, isInhibited])
@@ -115,12 +115,12 @@ export class OtherBalancers {
     if (this.unheard().join() !== before) this.#onChange()
   }
 
-  #store(view: View, askedAtMs: number): void {
+  #store(view: DatedBalancerView, askedAtMs: number): void {
     const before = this.#heard.get(view.balancer)
     if (before !== undefined && before.atMs > askedAtMs) return // a later question was answered sooner
     this.#heard.set(view.balancer, { view, atMs: askedAtMs })
     const wasUnheard = this.#misses.delete(view.balancer)
-    const words = (known?: View) =>
+    const words = (known?: DatedBalancerView) =>
       [known?.impact, known?.evidence, known?.title, known?.hasFailedLast].join()
     if (view.impact !== 'none' || wasUnheard || words(view) !== words(before?.view)) this.#onChange()
   }
@@ -145,7 +145,7 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
 }
 
 /** Turns the times of a view into ages. */
-export function toAnswer(view: View, nowMs: number): BalancerView {
+export function toAnswer(view: DatedBalancerView, nowMs: number): BalancerView {
   const { balancer: _, sinceMs, untilMs, gapSinceMs, gapUntilMs, notified, ...rest } = view
   const ago = (ms: number) => Math.max(0, Math.round(nowMs - ms))
   const hasGap = gapSinceMs !== undefined && gapUntilMs !== undefined
@@ -158,7 +158,7 @@ export function toAnswer(view: View, nowMs: number): BalancerView {
   }
 }
 
-function fromAnswer(balancer: string, answer: BalancerView, nowMs: number): View {
+function fromAnswer(balancer: string, answer: BalancerView, nowMs: number): DatedBalancerView {
   const { sinceAgoMs, untilAgoMs, gap, notified, ...rest } = answer
   const at = (agoMs: number) => Math.max(0, Math.round(nowMs - agoMs))
   return {
@@ -176,9 +176,9 @@ async function askForViews(
   { peers, clock }: Deps,
   names: readonly string[],
   changed: string | undefined,
-  onView?: (view: View) => void,
-): Promise<View[]> {
-  const views: View[] = []
+  onView?: (view: DatedBalancerView) => void,
+): Promise<DatedBalancerView[]> {
+  const views: DatedBalancerView[] = []
   const onAnswer = (name: string, answer: BalancerView) => {
     const view = fromAnswer(name, answer, clock.wallMs())
     views.push(view)

@@ -47,7 +47,7 @@ import { ContainerChanges } from './container-changes.ts'
 import { type BalancerImpact, ImpactTracker, NO_IMPACT } from './impact.ts'
 import { Gaps } from './gaps.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
-import { OtherBalancers, toAnswer, type View } from './other-balancers.ts'
+import { OtherBalancerViews, toAnswer, type DatedBalancerView } from './other-balancers.ts'
 import { Past } from './past.ts'
 import type { RingTraffic } from './ring-traffic.ts'
 import { summaryOf } from './summary.ts'
@@ -96,7 +96,7 @@ export class Reporter {
   readonly #tracker = new ImpactTracker()
   readonly #changes = new Changes()
   readonly #containers = new ContainerChanges()
-  readonly #others: OtherBalancers
+  readonly #others: OtherBalancerViews
   readonly #notifier: Notifier
   readonly #gaps: Gaps
   readonly #isLinkDown: () => boolean
@@ -130,7 +130,7 @@ export class Reporter {
     const { eventLog, config } = deps
     this.#deps = deps
     this.past = new Past(eventLog)
-    this.#others = new OtherBalancers({ serf, clock, peers: deps.peers }, () => this.wake())
+    this.#others = new OtherBalancerViews({ serf, clock, peers: deps.peers }, () => this.wake())
     this.#notifier = new Notifier({
       clock,
       log,
@@ -511,7 +511,7 @@ export class Reporter {
     return Math.round(this.#deps.sources.clock.wallMs())
   }
 
-  #ownView(): View {
+  #ownView(): DatedBalancerView {
     const balancer = this.#deps.sources.serf.local().name
     const { sinceMs: gapSinceMs, untilMs: gapUntilMs } = this.#gaps.recent ?? {}
     return {

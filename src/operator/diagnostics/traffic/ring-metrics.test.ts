@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../../cluster/api/index.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
-import type { Failure, SlowPath } from '../../../balancer/metrics/index.ts'
+import type { RequestFailure, SlowPath } from '../../../balancer/metrics/index.ts'
 import { bucketOf } from '../../../balancer/metrics/histogram.ts'
 import { failuresOf, historyOf } from './ring-metrics.ts'
 import { ALL } from './slot.ts'
@@ -28,7 +28,13 @@ class Counter {
   /** Counts `rate` requests a second that take `ms`. */
   count(
     forMs: number,
-    { rate = 10, ms = 20, stepMs = 1_000, failures = [] as Failure[], slow = [] as SlowPath[] } = {},
+    {
+      rate = 10,
+      ms = 20,
+      stepMs = 1_000,
+      failures = [] as RequestFailure[],
+      slow = [] as SlowPath[],
+    } = {},
   ): void {
     for (let doneMs = 0; doneMs < forMs; doneMs += stepMs, this.wallMs += stepMs) {
       const requests = (rate * stepMs) / 1_000

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import {
   addTo,
-  type Failure,
+  type RequestFailure,
   FailureJson,
   failureJson,
   type Histogram,
@@ -22,7 +22,7 @@ export interface Tally {
   /** The most requests that have waited at one time. */
   waiting: number
   readonly times: Histogram
-  failures: readonly Failure[]
+  failures: readonly RequestFailure[]
   slow: readonly SlowPath[]
 }
 

@@ -1,22 +1,29 @@
 /** Makes the pools of a haproxy.cfg, and for each backend the `server` line of a member. */
 import { isIP } from 'node:net'
 import { groupBy } from '../../../base/tools/index.ts'
-import type { Settings } from '../imported.ts'
-import { findSetting, indentOf, isHttp, type Line, type Remark, type Section } from './sections.ts'
+import type { ImportedSettings } from '../imported.ts'
+import {
+  findSetting,
+  indentOf,
+  isHttp,
+  type CfgLine,
+  type Remark,
+  type CfgSection,
+} from './sections.ts'
 import { type Inheritance, SERVER_KEYWORDS } from './server-keywords.ts'
 
 /** Backends with the same servers share a pool, because a member joins only one. */
 export interface Pool {
   readonly name: string
-  readonly settings: Settings
+  readonly settings: ImportedSettings
   readonly loops: readonly Loop[]
 }
 
 /** The members' place in one backend. */
 export interface Loop {
-  readonly below: Line
+  readonly below: CfgLine
   /** The server whose options members get. */
-  readonly model: Line
+  readonly model: CfgLine
   /** The line of a member, for Handlebars. */
   readonly text: string
   readonly remarks: readonly Remark[]
@@ -32,7 +39,7 @@ interface Option {
 }
 
 interface Server {
-  readonly line: Line
+  readonly line: CfgLine
   readonly host: string
   /** Empty, a number, an offset such as `+1000`, or a variable. Undefined if the address may bring it. */
   readonly port: string | undefined
@@ -42,13 +49,13 @@ interface Server {
 }
 
 interface Backend {
-  readonly section: Section
+  readonly section: CfgSection
   readonly servers: readonly Server[]
   readonly model: Server
 }
 
 /** @param escape writes text of the file so that Handlebars prints it */
-export function poolsOf(sections: readonly Section[], escape: (text: string) => string): Pool[] {
+export function poolsOf(sections: readonly CfgSection[], escape: (text: string) => string): Pool[] {
   const backends = sections.flatMap(section => backendOf(section) ?? [])
   const addresses = ({ section }: Backend) => section.servers.map(addressOf).sort().join(' ')
   const names = new Set<string>()
@@ -62,20 +69,20 @@ export function poolsOf(sections: readonly Section[], escape: (text: string) => 
 }
 
 /** @returns undefined if no member can do what the backend's servers do */
-function backendOf(section: Section): Backend | undefined {
+function backendOf(section: CfgSection): Backend | undefined {
   const servers = section.servers.map(line => serverOf(line, section)).filter(isOnNetwork)
   const model = servers.find(isActive) ?? servers.find(server => !isBackup(server)) ?? servers[0]
   const isOff = lastOf(section, ['disabled', 'enabled']) === 'disabled'
   return model === undefined || isOff ? undefined : { section, servers, model }
 }
 
-function lastOf(section: Section | undefined, keywords: readonly string[]): string | undefined {
+function lastOf(section: CfgSection | undefined, keywords: readonly string[]): string | undefined {
   if (section === undefined) return undefined
   const own = section.lines.findLast(({ words: [keyword = ''] }) => keywords.includes(keyword))
   return own?.words[0] ?? lastOf(section.base, keywords)
 }
 
-function serverOf(line: Line, section: Section): Server {
+function serverOf(line: CfgLine, section: CfgSection): Server {
   const address = addressOf(line).replace(/^(?:ipv[46]|tcp[46]?)@/, '')
   const [, host = address, port] = /^(.*):([^:\]]*)$/.exec(address) ?? []
   const mayBringPort = /^_|\$/.test(address) // the name of an SRV record, or a variable
@@ -90,11 +97,11 @@ function serverOf(line: Line, section: Section): Server {
   }
 }
 
-function addressOf({ words }: Line): string {
+function addressOf({ words }: CfgLine): string {
   return (words[0] === 'server' ? words[2] : words[3]) ?? ''
 }
 
-function optionsOf({ words, spans }: Line, start: number): Option[] {
+function optionsOf({ words, spans }: CfgLine, start: number): Option[] {
   const options: Option[] = []
   for (let at = start; at < words.length; ) {
     const keyword = (words[at] ?? '').replace(/\(.*/, '')
@@ -112,7 +119,7 @@ function optionsOf({ words, spans }: Line, start: number): Option[] {
 }
 
 /** Returns the options of the `default-server` lines above a line. */
-function defaultsAt(section: Section | undefined, number: number): Option[] {
+function defaultsAt(section: CfgSection | undefined, number: number): Option[] {
   if (section === undefined) return []
   const lines = section.lines.filter(line => line.words[0] === 'default-server' && line.number < number)
   return [...defaultsAt(section.base, number), ...lines.flatMap(line => optionsOf(line, 1))]
@@ -150,7 +157,7 @@ function poolName(backend: string, taken: Set<string>): string {
   return name
 }
 
-function settingsOf(backend: Backend): Settings {
+function settingsOf(backend: Backend): ImportedSettings {
   const { section, model } = backend
   const port = [model.port, valueOf(model.all, 'port')].find(text => /^[1-9]\d*$/.test(text ?? ''))
   const path = checkPathOf(backend)
@@ -249,12 +256,12 @@ function areMembersBackups({ servers }: Backend): boolean {
   return isOne && servers.some(isBackup)
 }
 
-function note(line: Line, advice: string): Remark {
+function note(line: CfgLine, advice: string): Remark {
   return { line, effect: 'none', advice }
 }
 
 /** Names all in which a member is not just one more server like the others. */
-function remarksOnMembers(backend: Backend, below: Line, getsCheck: boolean): Remark[] {
+function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean): Remark[] {
   const { section, servers, model } = backend
   const has = (keyword: string) => valueOf(model.own, keyword) !== undefined
   const differing = differingKeywords(servers.filter(server => server === model || isActive(server)))

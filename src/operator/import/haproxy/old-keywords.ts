@@ -1,5 +1,5 @@
 /** Keywords of old versions, which HAProxy 2.6 or a later one refuses. */
-import { asComment, indentOf, type Line, mayHoldSecret, type Remark } from './sections.ts'
+import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
 
 /** These have a new spelling with the same meaning. */
 const RENAMED: Readonly<Record<string, string>> = {
@@ -43,7 +43,7 @@ const REPLACED: Readonly<Record<string, string>> = {
     'http-request set-dst url_ip, http-request set-dst-port url_port, and server any 0.0.0.0:0',
 }
 
-export function oldKeyword(line: Line): Remark | undefined {
+export function oldKeyword(line: CfgLine): Remark | undefined {
   const { words, spans } = line
   const text = words.join(' ').replace(/^(req|rsp)i(?=[a-z]+ )/, '$1')
   const begins = (keyword: string) => `${text} `.startsWith(`${keyword} `)
@@ -70,7 +70,7 @@ const NO_TUNNEL =
   'Left out: HAProxy now applies its rules to each request of a connection, not only to the first one.'
 
 /** Puts the line's own header and condition into the form, where that is simple and shows no secret. */
-function filledIn(form: string, line: Line): string {
+function filledIn(form: string, line: CfgLine): string {
   const [keyword = '', argument = '', ...condition] = line.words
   if (mayHoldSecret(line)) return form
   if (keyword === 'block') return ['http-request deny', ...line.spans.slice(1)].join(' ')
@@ -85,7 +85,7 @@ function filledIn(form: string, line: Line): string {
 }
 
 /** Until HAProxy 1.5, `listen web :80` had the meaning of a `bind` line. */
-function addressInHead(line: Line): Remark | undefined {
+function addressInHead(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined
   const advice = 'The template has the address in a bind line, because HAProxy no longer takes it here.'

@@ -1,8 +1,8 @@
 /** Reads a haproxy.cfg into lines and sections. */
 import { SECTIONS, spansOf, unquoted } from '../../../balancer/haproxy/index.ts'
-import type { Effect } from '../differences.ts'
+import type { ImportEffect } from '../differences.ts'
 
-export interface Line {
+export interface CfgLine {
   readonly number: number
   readonly text: string
   /** The words as they are written, with their quotes. */
@@ -10,24 +10,24 @@ export interface Line {
   readonly words: readonly string[]
 }
 
-export interface Section {
+export interface CfgSection {
   readonly kind: string
   readonly name: string
-  readonly head: Line
+  readonly head: CfgLine
   /** The `defaults` from which it inherits settings. */
-  readonly base: Section | undefined
-  readonly lines: Line[]
-  readonly servers: Line[]
+  readonly base: CfgSection | undefined
+  readonly lines: CfgLine[]
+  readonly servers: CfgLine[]
   /** Number of conditions (`.if`) around the section. */
   readonly depth: number
   /** The place for members: the last server line, or the `.endif` below it. */
-  end: { readonly line: Line; readonly depth: number } | undefined
+  end: { readonly line: CfgLine; readonly depth: number } | undefined
 }
 
 /** Something that the operator is told about a line. Only a remark can change a line, so no change is silent. */
 export interface Remark {
-  readonly line: Line
-  readonly effect: Effect
+  readonly line: CfgLine
+  readonly effect: ImportEffect
   readonly advice: string
   /** Printed after the line's beginning. It holds no secret. */
   readonly detail?: string
@@ -37,7 +37,7 @@ export interface Remark {
   readonly below?: readonly string[]
 }
 
-export function linesOf(text: string): Line[] {
+export function linesOf(text: string): CfgLine[] {
   const lines = text
     .replace(/^\uFEFF/, '')
     .replace(/[\r\n]+$/, '')
@@ -48,8 +48,8 @@ export function linesOf(text: string): Line[] {
   })
 }
 
-export function sectionsOf(lines: readonly Line[]): Section[] {
-  const sections: Section[] = []
+export function sectionsOf(lines: readonly CfgLine[]): CfgSection[] {
+  const sections: CfgSection[] = []
   let depth = 0
   for (const line of lines) {
     const [keyword = ''] = line.words
@@ -62,17 +62,17 @@ export function sectionsOf(lines: readonly Line[]): Section[] {
   return sections
 }
 
-function newSection(head: Line, above: readonly Section[], depth: number): Section {
+function newSection(head: CfgLine, above: readonly CfgSection[], depth: number): CfgSection {
   const [kind = '', ...words] = head.words
   const from = words.indexOf('from')
-  const isBase = (other: Section) =>
+  const isBase = (other: CfgSection) =>
     other.kind === 'defaults' && (from === -1 || other.name === words[from + 1])
   const base = kind === 'defaults' && from === -1 ? undefined : above.findLast(isBase)
   const name = from === 0 ? '' : (words[0] ?? '')
   return { kind, name, head, base, lines: [], servers: [], depth, end: undefined }
 }
 
-function addLine(section: Section, line: Line, depth: number): void {
+function addLine(section: CfgSection, line: CfgLine, depth: number): void {
   const [keyword = ''] = line.words
   section.lines.push(line)
   const isServer = keyword === 'server' || keyword === 'server-template'
@@ -86,23 +86,23 @@ function addLine(section: Section, line: Line, depth: number): void {
 
 /** Finds the last line that begins with these words, also among the inherited ones. */
 export function findSetting(
-  section: Section | undefined,
+  section: CfgSection | undefined,
   ...begin: readonly string[]
-): Line | undefined {
+): CfgLine | undefined {
   if (section === undefined) return undefined
   const own = section.lines.findLast(({ words }) => begin.every((word, index) => words[index] === word))
   return own ?? findSetting(section.base, ...begin)
 }
 
-export function isHttp(section: Section): boolean {
+export function isHttp(section: CfgSection): boolean {
   return findSetting(section, 'mode')?.words[1] === 'http'
 }
 
-export function indentOf(line: Line | undefined): string {
+export function indentOf(line: CfgLine | undefined): string {
   return /^[ \t]*/.exec(line?.text ?? '')?.[0] || '    '
 }
 
-export function asComment(line: Line): string[] {
+export function asComment(line: CfgLine): string[] {
   return [`${indentOf(line)}# ${line.text.trim()}`]
 }
 
@@ -110,7 +110,7 @@ export function asComment(line: Line): string[] {
 const NAMED = /^(?:server|server-template|option|no|stats|timeout|user|peer|acl|log|bind|mode|nbproc)$/
 
 /** Returns the beginning of a line, for messages. The rest may hold a password. */
-export function labelOf({ words: [keyword = '', ...rest] }: Line): string {
+export function labelOf({ words: [keyword = '', ...rest] }: CfgLine): string {
   if (!/^\.?[a-z][\w.-]*$/.test(keyword)) return '' // for example the second half of a wrapped password
   const shown = NAMED.test(keyword) || SECTIONS.has(keyword) ? rest.slice(0, 1) : []
   return [keyword, ...shown, ...(rest.length > shown.length ? ['…'] : [])].join(' ')
@@ -119,6 +119,6 @@ export function labelOf({ words: [keyword = '', ...rest] }: Line): string {
 const SECRET_WORD = /passw|auth|secret|token|key\b|cookie|bearer|setenv|credential|agent-send|hmac|jwt/i
 
 /** Tells whether the values in a line may be secrets. */
-export function mayHoldSecret({ text, words }: Line): boolean {
+export function mayHoldSecret({ text, words }: CfgLine): boolean {
   return SECRET_WORD.test(text) || words[0] === 'user'
 }

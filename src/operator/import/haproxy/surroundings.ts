@@ -3,10 +3,10 @@
  * and its reloads. All other lines mean the same under Muster, because the same HAProxy reads them.
  */
 import { dirname, resolve } from 'node:path'
-import { asComment, indentOf, type Line, mayHoldSecret, type Remark } from './sections.ts'
+import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
 
 /** @param path of the haproxy.cfg */
-export function surroundingsOf(lines: readonly Line[], path: string): Remark[] {
+export function surroundingsOf(lines: readonly CfgLine[], path: string): Remark[] {
   const has = (keyword: string) => lines.some(({ words }) => words[0] === keyword)
   const rules = RULES.filter(({ needs, unless }) => (!needs || has(needs)) && !(unless && has(unless)))
   const remarks = lines.flatMap(line =>
@@ -102,7 +102,7 @@ const OWN_VARIABLE =
   /^HAPROXY_(?:LOCALPEER|CFGFILES|MWORKER|CLI|MASTER_CLI|STARTUP_VERSION|BRANCH|\w+_LOG_FMT)$/
 
 /** Finds the variables that HAProxy gets from its environment, each at its first line. */
-function variables(lines: readonly Line[]): Remark[] {
+function variables(lines: readonly CfgLine[]): Remark[] {
   const known = new Set<string>()
   return lines.flatMap(line => {
     const names = new Set(
@@ -125,7 +125,7 @@ const ADDRESS =
   /^(?:bind|log|source|dispatch|stats socket|(?:server|peer|nameserver|mailer|server-template \S+) \S+) (\S+)/
 
 /** HAProxy expands `$NAME` in addresses, and inside double quotes unless a backslash comes before it. */
-function variablesIn({ spans, words }: Line): string[] {
+function variablesIn({ spans, words }: CfgLine): string[] {
   const parts = spans.flatMap(span => [...span.matchAll(/\\.|'[^']*'|"((?:\\.|[^"\\])*)"/g)])
   const expanded = parts.flatMap(([, quoted = '']) => [...quoted.matchAll(/\\.|\$\{?([A-Za-z_]\w*)/g)])
   const asked = words.flatMap(word => [...word.matchAll(/(?<![\w.-])(?:env|defined)\((\w+)\)/g)])
@@ -147,7 +147,7 @@ const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
 ]
 
 /** Muster's file is in another folder, and its HAProxy starts in another one. So the template names the old folder. */
-function relativeFiles(lines: readonly Line[], home: string): Remark[] {
+function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
   const patterns = FILES.filter(({ base }) => !lines.some(({ words }) => base && words[0] === base))
   const remarks: Remark[] = []
   let folder: string | undefined
@@ -176,7 +176,7 @@ function relativeFiles(lines: readonly Line[], home: string): Remark[] {
   return remarks
 }
 
-function addFolder(lines: readonly Line[], folder: string): Remark[] {
+function addFolder(lines: readonly CfgLine[], folder: string): Remark[] {
   const line = lines.find(({ words }) => words.length > 0)
   const advice =
     `The template begins with "${originLine(folder)}", because paths without a folder counted from where HAProxy was started. ` +

@@ -1,6 +1,6 @@
 import { groupBy } from '../../../base/tools/index.ts'
 import { bindStatus, parseStructure } from '../../../balancer/haproxy/index.ts'
-import type { Difference } from '../differences.ts'
+import type { ImportDifference } from '../differences.ts'
 import type { Imported, SourceFile } from '../imported.ts'
 import { type Loop, type Pool, poolsOf } from './members.ts'
 import { oldKeyword } from './old-keywords.ts'
@@ -9,11 +9,11 @@ import {
   indentOf,
   isHttp,
   labelOf,
-  type Line,
+  type CfgLine,
   linesOf,
   mayHoldSecret,
   type Remark,
-  type Section,
+  type CfgSection,
   sectionsOf,
 } from './sections.ts'
 import { surroundingsOf } from './surroundings.ts'
@@ -21,7 +21,7 @@ import { surroundingsOf } from './surroundings.ts'
 /** A part of the template. It renders to one line if each pool has one member. */
 interface Part {
   readonly text: string
-  readonly origin: Line
+  readonly origin: CfgLine
 }
 
 /**
@@ -40,7 +40,7 @@ export function importHaproxy({ path, text }: SourceFile): Imported {
   ]
   const parts = partsOf(lines, remarks, pools)
   const template = parts.map(part => `${part.text}\n`).join('')
-  const toDifference = ({ line, effect, advice, detail }: Remark): Difference => ({
+  const toDifference = ({ line, effect, advice, detail }: Remark): ImportDifference => ({
     path,
     line: line.number,
     text: detail === undefined ? labelOf(line) : `${labelOf(line)} (${detail})`,
@@ -71,7 +71,11 @@ export function importHaproxy({ path, text }: SourceFile): Imported {
 const NO_BIND =
   'Muster needs a frontend that is not disabled, with a bind line outside of all conditions (.if). If HAProxy reads several files, join them: cat FILE… >all.cfg'
 
-function partsOf(lines: readonly Line[], remarks: readonly Remark[], pools: readonly Pool[]): Part[] {
+function partsOf(
+  lines: readonly CfgLine[],
+  remarks: readonly Remark[],
+  pools: readonly Pool[],
+): Part[] {
   const byLine = groupBy(remarks, ({ line }) => line)
   const loops = new Map(
     pools.flatMap(pool => pool.loops.map(loop => [loop.below, loopPart(loop, pool)])),
@@ -106,7 +110,7 @@ export function escapeBraces(text: string): string {
 }
 
 /** Otherwise clients with an idle connection can lose a request when HAProxy is reloaded. */
-function keepIdleConnections(section: Section): Remark[] {
+function keepIdleConnections(section: CfgSection): Remark[] {
   const { kind, head, lines } = section
   const option = ['option', 'idle-close-on-response'] as const
   const isSet = findSetting(section, ...option) ?? findSetting(section, 'no', ...option)
@@ -124,7 +128,12 @@ const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize se
  * repeats the file's line.
  * @param name the name of the rendered file in `output`
  */
-function refusalsIn(output: string, name: string, parts: readonly Part[], path: string): Difference[] {
+function refusalsIn(
+  output: string,
+  name: string,
+  parts: readonly Part[],
+  path: string,
+): ImportDifference[] {
   const messages = [
     ...output.matchAll(/^\[(ALERT|WARNING)\][^:]*:(?: config :)?(?: parsing)? *(.*)$/gm),
   ]
@@ -146,7 +155,7 @@ function refusalsIn(output: string, name: string, parts: readonly Part[], path: 
 }
 
 /** HAProxy quotes the words that it does not understand. Paths stay: a missing file is the usual reason. */
-function withoutSecrets(reason: string, line: Line): string {
+function withoutSecrets(reason: string, line: CfgLine): string {
   const label = labelOf(line)
   if (label !== '' && !mayHoldSecret(line)) return reason
   const secrets = line.words.filter(word => !label.split(' ').includes(word) && !word.startsWith('/'))

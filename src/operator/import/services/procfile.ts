@@ -1,8 +1,8 @@
 /** The processes of a Procfile as services of Muster. */
 import { dirname, resolve } from 'node:path'
 import { parseEnvFile } from '../../../base/tools/index.ts'
-import { Account, type Line, row } from './account.ts'
-import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
+import { LineAccount, type FileLine, row } from './account.ts'
+import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
   checkFilesOfRoot,
   listenerIn,
@@ -19,9 +19,9 @@ const PORT_STEP = 100
 const NO_PROCESS = row('', 'behaviour', 'This line is left out. Write it as NAME: COMMAND')
 
 /** Takes over a Procfile, and `.env` beside it. Its process `web` gets requests. */
-export function importProcfile({ path, text }: SourceFile, host: Host): Imported {
+export function importProcfile({ path, text }: SourceFile, host: ImportHost): Imported {
   const cwd = resolve(dirname(path))
-  const account = new Account(linesOf(path, text))
+  const account = new LineAccount(linesOf(path, text))
   const variables = dotEnvOf(account, `${cwd}/.env`, host)
   if (host.readFile(`${cwd}/.foreman`) !== undefined)
     account.name(
@@ -29,7 +29,7 @@ export function importProcfile({ path, text }: SourceFile, host: Host): Imported
       'behaviour',
       'This file is not read. Put its port and its variables into .env, or change the services afterwards',
     )
-  const lines = new Map<string, Line>()
+  const lines = new Map<string, FileLine>()
   for (const line of account.take(({ key }) => key !== '')) {
     const earlier = lines.get(serviceName(line.key))
     if (earlier !== undefined)
@@ -51,13 +51,13 @@ export function importProcfile({ path, text }: SourceFile, host: Host): Imported
   const user = userForFile(account, path, host, 'none')
   if (user === undefined && Object.keys(variables).length > 0)
     checkFilesOfRoot(account, [`${cwd}/.env`], host)
-  const services = new Map<string, Settings>()
+  const services = new Map<string, ImportedSettings>()
   for (const [name, line] of commands) {
     const listener = ports.get(name)
     const { PORT: _, ...others } = variables
     if (listener !== undefined)
       account.name(
-        lines.get(name) as Line,
+        lines.get(name) as FileLine,
         'none',
         `It gets the port ${listener.port}, also as PORT, and is restarted if that port does not open. If this is wrong, change \`port\``,
         `${name}: …`,
@@ -77,7 +77,7 @@ export function importProcfile({ path, text }: SourceFile, host: Host): Imported
   }
   if (release !== undefined)
     account.name(
-      lines.get('release') as Line,
+      lines.get('release') as FileLine,
       'none',
       'This runs before each deploy (muster restart --everywhere), not before the first start',
       'release: …',
@@ -93,14 +93,14 @@ export function importProcfile({ path, text }: SourceFile, host: Host): Imported
   return { services, differences: account.close(() => [NO_PROCESS]) }
 }
 
-function linesOf(path: string, text: string): Line[] {
+function linesOf(path: string, text: string): FileLine[] {
   return text.split(/\r\n?|\n/).flatMap((raw, index) => {
     const [, key = '', value = ''] = /^\uFEFF?([\w-]+):\s*(\S.*)$/s.exec(raw) ?? []
     return /^\s*(#|$)/.test(raw) ? [] : { path, line: index + 1, section: '', key, value: value.trim() }
   })
 }
 
-function inForeground(account: Account, line: Line): string {
+function inForeground(account: LineAccount, line: FileLine): string {
   const [, command] = /^(.*[^&\\])&(\s+#[^"']*)?$/s.exec(line.value) ?? []
   if (command === undefined) return line.value
   account.name(
@@ -143,7 +143,7 @@ function portsOf(commands: ReadonlyMap<string, string>, base: number) {
 const DOT_ENV_ENTRY =
   /^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t]*=[ \t]*("[^"]*"|'[^']*'|`[^`]*`)?(.*)$|^.+$/gm
 
-function dotEnvOf(account: Account, path: string, host: Host): Variables {
+function dotEnvOf(account: LineAccount, path: string, host: ImportHost): Variables {
   const text = host.readFile(path) ?? ''
   const variables = new Map<string, string>()
   for (const { 0: entry, 1: key = '', 2: inQuotes, 3: rest = '', index } of text.matchAll(

@@ -2,9 +2,9 @@
 import { basename, dirname } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
 import { SIGNALS } from '../../../host/supervisor/schema.ts'
-import { type Account, type Line, Refusal } from './account.ts'
-import type { Effect } from '../differences.ts'
-import type { Host } from '../imported.ts'
+import { type LineAccount, type FileLine, Refusal } from './account.ts'
+import type { ImportEffect } from '../differences.ts'
+import type { ImportHost } from '../imported.ts'
 
 export type Variables = Readonly<Record<string, string>>
 
@@ -49,7 +49,7 @@ export function stopSignalOf(name: string): string {
 }
 
 /** Returns the name of a user who is given by name or number. @throws Refusal */
-export function userOf(account: Account, line: Line, given: string, host: Host): string {
+export function userOf(account: LineAccount, line: FileLine, given: string, host: ImportHost): string {
   const known = host.findAccount(given)?.name
   const name = known ?? given
   if (!/^[A-Za-z_][\w.-]*$/.test(name)) throw new Refusal('Muster needs the name of a user. Write one')
@@ -64,10 +64,10 @@ export function userOf(account: Account, line: Line, given: string, host: Host):
  * @returns undefined if only root can change the file
  */
 export function userForFile(
-  account: Account,
+  account: LineAccount,
   path: string,
-  host: Host,
-  effect: Effect,
+  host: ImportHost,
+  effect: ImportEffect,
 ): string | undefined {
   const writers = host.writersOf(path)
   if (writers.length === 0) return undefined
@@ -83,7 +83,11 @@ export function userForFile(
 }
 
 /** Names each file that another user can change. Call it if root runs something because of these files. */
-export function checkFilesOfRoot(account: Account, paths: readonly string[], host: Host): void {
+export function checkFilesOfRoot(
+  account: LineAccount,
+  paths: readonly string[],
+  host: ImportHost,
+): void {
   for (const path of new Set(paths)) {
     const writers = host.writersOf(path)
     if (writers.length === 0) continue
@@ -103,7 +107,7 @@ export function checkVariable(name: string, value: string): void {
 }
 
 /** Finds the files for a path with `*` or `?` in its last part, in their order. @throws Refusal */
-export function filesLike(pattern: string, host: Host): string[] {
+export function filesLike(pattern: string, host: ImportHost): string[] {
   if (/[*?]/.test(dirname(pattern)) || pattern.includes('['))
     throw new Refusal('Muster understands only * and ? in the last part of a path. Name each file')
   if (!/[*?]/.test(pattern)) return [pattern]
@@ -143,8 +147,8 @@ export function portIn(text: string | undefined): number | undefined {
 
 /** Guesses the port from the command or from PORT, and says so. */
 export function guessPort(
-  account: Account,
-  line: Line,
+  account: LineAccount,
+  line: FileLine,
   words: readonly string[],
   variables: Variables,
 ) {

@@ -1,11 +1,11 @@
 /** The lines and values of a supervisord.conf, as Python's `configparser` and `shlex` read them. */
-import { type Line, Refusal } from './account.ts'
+import { type FileLine, Refusal } from './account.ts'
 import type { SourceFile } from '../imported.ts'
 import { checkVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
 
 /** Keys are in lower case. A line that is indented more than its key goes on with the value. */
-export function iniLinesOf({ path, text }: SourceFile): Line[] {
-  const lines: Line[] = []
+export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
+  const lines: FileLine[] = []
   let [section, keyIndent] = ['', Number.POSITIVE_INFINITY]
   for (const [index, raw] of text.split(/\r\n?|\n/).entries()) {
     const content = raw.replace(/(^|\s)[;#].*/s, '').trim()

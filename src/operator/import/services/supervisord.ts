@@ -1,8 +1,8 @@
 /** The programs of a supervisord.conf as services of Muster. */
 import { dirname, resolve } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
-import { Account, type LeftOut, type Line, Refusal, row } from './account.ts'
-import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
+import { LineAccount, type LeftOut, type FileLine, Refusal, row } from './account.ts'
+import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
   checkFilesOfRoot,
   commandOf,
@@ -89,12 +89,12 @@ const SAME = new RegExp(
 )
 
 interface Reading {
-  readonly account: Account
-  readonly host: Host
+  readonly account: LineAccount
+  readonly host: ImportHost
   /** The user who has probably started supervisord. Undefined for root. */
   readonly starter: () => string | undefined
   /** Takes all lines with this key. @returns the last one, which counts */
-  readonly last: (section: string, key: string) => Line | undefined
+  readonly last: (section: string, key: string) => FileLine | undefined
 }
 
 /** What programs inherit from `[supervisord]`. */
@@ -105,25 +105,25 @@ interface Inherited {
 }
 
 /** Takes over the programs of supervisord, also those in the files of `[include]`. */
-export function importSupervisord(file: SourceFile, host: Host): Imported {
-  const own = new Account(iniLinesOf(file))
+export function importSupervisord(file: SourceFile, host: ImportHost): Imported {
+  const own = new LineAccount(iniLinesOf(file))
   const included = own.take(({ section, key }) => section === 'include' && key === 'files').at(-1)
   const more = own.convert(included, (_, line) => includedFiles(readingOf(own, file, host), line)) ?? []
   const lines = [...own.take(() => true), ...more.flatMap(iniLinesOf)]
-  const account = new Account(
+  const account = new LineAccount(
     lines.filter(({ section, key, value }) => !SAME.test(`${section}]${key}=${value}`)),
   )
   const reading = readingOf(account, file, host)
   const inherited = inheritedOf(reading)
   const groups = groupsOf(account)
-  const services = new Map<string, Settings>()
+  const services = new Map<string, ImportedSettings>()
   const stopped = new Set<string>()
   for (const section of new Set(
     lines.map(line => line.section).filter(name => name.startsWith('program:')),
   )) {
     const program = section.slice('program:'.length).trim()
     const group = groups.get(program) ?? program
-    const first = lines.find(line => line.section === section) as Line
+    const first = lines.find(line => line.section === section) as FileLine
     for (const [name, settings] of processesOf(
       reading,
       first,
@@ -155,7 +155,7 @@ export function importSupervisord(file: SourceFile, host: Host): Imported {
   return { services, stopCommands: [stop], secrets: account.secrets, differences }
 }
 
-function readingOf(account: Account, { path }: SourceFile, host: Host): Reading {
+function readingOf(account: LineAccount, { path }: SourceFile, host: ImportHost): Reading {
   return {
     account,
     host,
@@ -168,7 +168,7 @@ function leftOutIn(section: string): readonly LeftOut[] {
   return Object.entries(LEFT_OUT).find(([kind]) => section.split(':')[0] === kind)?.[1] ?? []
 }
 
-function includedFiles(reading: Reading, line: Line): SourceFile[] {
+function includedFiles(reading: Reading, line: FileLine): SourceFile[] {
   const { account, host } = reading
   const patterns = expand(line, host, environmentFor(reading, line, {}))
     .split(/\s+/)
@@ -185,8 +185,8 @@ function includedFiles(reading: Reading, line: Line): SourceFile[] {
 }
 
 function expand(
-  { path, value }: Line,
-  host: Host,
+  { path, value }: FileLine,
+  host: ImportHost,
   values: Readonly<Record<string, string | number>>,
 ): string {
   return withExpansions(value, { here: resolve(dirname(path)), host_node_name: host.name, ...values })
@@ -197,7 +197,11 @@ function expand(
  * who starts it. Muster knows only the usual values, and the operator must accept them.
  * @param given the variables that the file sets
  */
-function environmentFor({ account, host, starter }: Reading, line: Line, given: Variables): Variables {
+function environmentFor(
+  { account, host, starter }: Reading,
+  line: FileLine,
+  given: Variables,
+): Variables {
   const values = new Map<string, string>()
   for (const [found, name = ''] of line.value.matchAll(/%\(ENV_(\w+)\)s/g)) {
     const isGiven = Object.hasOwn(given, name)
@@ -211,7 +215,7 @@ function environmentFor({ account, host, starter }: Reading, line: Line, given: 
   return Object.fromEntries(values)
 }
 
-function usualValueOf(name: string, user: string, host: Host): string | undefined {
+function usualValueOf(name: string, user: string, host: ImportHost): string | undefined {
   if (name === 'HOME') return host.findAccount(user)?.home
   if (name === 'PATH') return '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
   return /^(USER|LOGNAME)$/.test(name) ? user : undefined
@@ -219,7 +223,7 @@ function usualValueOf(name: string, user: string, host: Host): string | undefine
 
 function inheritedOf(reading: Reading): Inherited {
   const { account, host, last } = reading
-  const read = <T>(key: string, convert: (value: string, line: Line) => T) =>
+  const read = <T>(key: string, convert: (value: string, line: FileLine) => T) =>
     account.convert(last('supervisord', key), (_, line) =>
       convert(expand(line, host, environmentFor(reading, line, {})), line),
     )
@@ -231,7 +235,7 @@ function inheritedOf(reading: Reading): Inherited {
 }
 
 /** Maps programs to their groups. Muster has no groups, but `supervisorctl` needs their names. */
-function groupsOf(account: Account): Map<string, string> {
+function groupsOf(account: LineAccount): Map<string, string> {
   const lines = account.take(({ section, key }) => section.startsWith('group:') && key === 'programs')
   return new Map(
     lines.flatMap(({ section, value }) =>
@@ -243,16 +247,16 @@ function groupsOf(account: Account): Map<string, string> {
 /** Returns a service for each process of a program. @param first the first line of its section */
 function processesOf(
   reading: Reading,
-  first: Line,
+  first: FileLine,
   names: { readonly program_name: string; readonly group_name: string },
   inherited: Inherited,
-): [string, Settings][] {
+): [string, ImportedSettings][] {
   const { account, host } = reading
   const { section } = first
   const last = (key: string) => reading.last(section, key)
   const read = <T>(
-    line: Line | undefined,
-    convert: (value: string, line: Line) => T,
+    line: FileLine | undefined,
+    convert: (value: string, line: FileLine) => T,
     numbers = {},
     env = inherited.env,
   ) =>
@@ -332,11 +336,11 @@ function processesOf(
 }
 
 function restartOf(
-  account: Account,
-  first: Line,
-  last: (key: string) => Line | undefined,
-  read: <T>(line: Line | undefined, convert: (value: string) => T) => T | undefined,
-): Settings {
+  account: LineAccount,
+  first: FileLine,
+  last: (key: string) => FileLine | undefined,
+  read: <T>(line: FileLine | undefined, convert: (value: string) => T) => T | undefined,
+): ImportedSettings {
   const always = read(last('autorestart'), value =>
     /^unexpected$/i.test(value) ? undefined : isOn(value),
   )

@@ -1,12 +1,12 @@
 /** The lines `ExecStart=` and `ExecStartPre=`, by the rules of systemd.service(5). */
 import { shellQuote } from '../../../base/tools/index.ts'
-import { type Line, Refusal } from './account.ts'
+import { type FileLine, Refusal } from './account.ts'
 import { commandOf, VARIABLE_NAME, type Variables } from './service-settings.ts'
 import type { Unit } from './unit-file.ts'
 import { rawWordsOf, splitVariable, unquote } from './unit-values.ts'
 
 export interface UnitCommand {
-  readonly line: Line
+  readonly line: FileLine
   /** The program and its arguments, with the present values of variables. */
   readonly words: readonly string[]
   /** The same for `muster.yaml`. It names the variables, if the shell gives the same words for them. */
@@ -30,7 +30,7 @@ const OF_THE_USER = /^(HOME|USER|LOGNAME|PATH|LANG)$/
 
 /** Takes the lines with this key. A line can have several commands, with `;` between them. */
 export function commandsOf(unit: Unit, key: string, variables: Variables): UnitCommand[] {
-  const read = (value: string, line: Line) => {
+  const read = (value: string, line: FileLine) => {
     const commands: string[][] = [[]]
     for (const word of rawWordsOf(value))
       if (word === ';') commands.push([])
@@ -44,7 +44,7 @@ export function commandsOf(unit: Unit, key: string, variables: Variables): UnitC
 
 function commandIn(
   { account, expand }: Unit,
-  line: Line,
+  line: FileLine,
   [first = '', ...rest]: readonly string[],
   variables: Variables,
 ): UnitCommand {

@@ -1,7 +1,7 @@
 /** Finds the lines of a unit as systemd does: with its drop-ins, and for an instance of a template. */
 import { basename, dirname, resolve } from 'node:path'
-import type { Account, Line } from './account.ts'
-import type { Host, SourceFile } from '../imported.ts'
+import type { LineAccount, FileLine } from './account.ts'
+import type { ImportHost, SourceFile } from '../imported.ts'
 
 /** The first one beats the others. */
 const UNIT_DIRECTORIES = [
@@ -24,23 +24,23 @@ export interface UnitFile {
   readonly instance: string | undefined
   /** Where its drop-ins, sockets and timers can be. */
   readonly directories: readonly string[]
-  readonly lines: readonly Line[]
+  readonly lines: readonly FileLine[]
 }
 
 /** A unit that is being read. */
 export interface Unit extends UnitFile {
-  readonly account: Account
-  readonly host: Host
+  readonly account: LineAccount
+  readonly host: ImportHost
   /** Puts in the values of specifiers. @throws Refusal */
   readonly expand: (text: string) => string
   /** Takes all lines with these keys in `[Service]`. @returns the last one, which counts */
-  readonly last: (...keys: string[]) => Line | undefined
+  readonly last: (...keys: string[]) => FileLine | undefined
   /** Takes all lines with this key in `[Service]`. @returns those after the last empty one, which resets the list */
-  readonly list: (key: string) => Line[]
+  readonly list: (key: string) => FileLine[]
 }
 
 /** The text can also be the output of `systemctl cat`, which has the drop-ins in it. */
-export function readUnitFile(file: SourceFile, host: Host): UnitFile {
+export function readUnitFile(file: SourceFile, host: ImportHost): UnitFile {
   const isPrinted = !file.path.endsWith('.service')
   const name = basename(
     isPrinted ? (/^# (\/\S+\.service)$/m.exec(file.text)?.[1] ?? file.path) : file.path,
@@ -57,7 +57,7 @@ export function readUnitFile(file: SourceFile, host: Host): UnitFile {
   return { path: file.path, prefix, instance, directories, lines: read(instance) }
 }
 
-export function isDefaultInstance({ section, key }: Line): boolean {
+export function isDefaultInstance({ section, key }: FileLine): boolean {
   return section === 'Install' && key === 'DefaultInstance'
 }
 
@@ -72,7 +72,7 @@ export function stemOf({ prefix, instance }: Pick<UnitFile, 'prefix' | 'instance
 }
 
 /** Returns the values that the system's systemd gives to specifiers. `%u` and `%h` do not follow `User=`. */
-export function specifiersOf(file: UnitFile, host: Host): Record<string, string | undefined> {
+export function specifiersOf(file: UnitFile, host: ImportHost): Record<string, string | undefined> {
   const { prefix, instance = '' } = file
   const last = prefix.replace(/.*-/, '')
   const ofName = { n: `${stemOf(file)}.service`, N: stemOf(file), p: prefix, i: instance, j: last }
@@ -120,7 +120,11 @@ function dropInNames(prefix: string, instance: string | undefined): string[] {
 }
 
 /** Drop-ins apply in the order of their file names. Of those with the same name, only the first counts. */
-function dropIns(names: readonly string[], directories: readonly string[], host: Host): SourceFile[] {
+function dropIns(
+  names: readonly string[],
+  directories: readonly string[],
+  host: ImportHost,
+): SourceFile[] {
   const foldersFor = (some: readonly string[]) =>
     directories.flatMap(directory => some.map(name => `${directory}/${name}.d`))
   const paths = new Map<string, string>()
@@ -131,7 +135,7 @@ function dropIns(names: readonly string[], directories: readonly string[], host:
   return sorted.map(([, path]) => ({ path, text: host.readFile(path) ?? '' }))
 }
 
-function linesOf({ path, text }: SourceFile): Line[] {
+function linesOf({ path, text }: SourceFile): FileLine[] {
   const joined: { line: number; text: string }[] = []
   let isContinued = false
   for (const [index, raw] of text

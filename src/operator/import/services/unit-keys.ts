@@ -1,5 +1,5 @@
 /** The keys of a unit that Muster knows, but does not carry over. `unit.ts` takes the others. */
-import { type LeftOut, type Line, row } from './account.ts'
+import { type LeftOut, type FileLine, row } from './account.ts'
 import { FALSE } from './unit-values.ts'
 
 const SANDBOX = row(
@@ -164,7 +164,7 @@ const BOOT_ORDER = row(
   'The agent waits only for the network at a boot. If that is too early, give it this line: systemctl edit muster',
 )
 
-export function leftOutOfUnit({ section, value }: Line): readonly LeftOut[] {
+export function leftOutOfUnit({ section, value }: FileLine): readonly LeftOut[] {
   const isOnlyTargets = value
     .split(/\s+/)
     .every(name => /^(network.*|nss-.*|.*-fs|time-s.*|syslog)\.target$/.test(name))
@@ -196,8 +196,8 @@ const SAME = new RegExp(
 )
 
 /** Returns the lines that need no setting: those of `SAME`, and those that a later line replaces or switches off. */
-export function linesWithoutEffect(lines: readonly Line[]): Set<Line> {
-  const without = new Set<Line>()
+export function linesWithoutEffect(lines: readonly FileLine[]): Set<FileLine> {
+  const without = new Set<FileLine>()
   const switchedOff = new Set<string>()
   for (const line of lines.toReversed()) {
     const { section, key, value } = line
@@ -235,7 +235,7 @@ const FOREGROUND: readonly (readonly [program: RegExp, advice: string])[] = [
 ]
 
 /** Says how the program of a unit with `Type=forking` stays in the foreground. */
-export function foregroundAdvice(lines: readonly Line[]): string {
+export function foregroundAdvice(lines: readonly FileLine[]): string {
   const command = lines.findLast(({ key }) => key === 'ExecStart')?.value ?? ''
   const program = command.replace(/^[-@:+!]*/, '/').replace(/\s.*/s, '')
   const [

@@ -1,7 +1,7 @@
 /** The variables of a unit: `Environment=` and `EnvironmentFile=`. */
 import { isDeepStrictEqual } from 'node:util'
 import { parseEnvFile } from '../../../base/tools/index.ts'
-import { type Line, Refusal } from './account.ts'
+import { type FileLine, Refusal } from './account.ts'
 import { checkVariable, filesLike, VARIABLE_NAME, type Variables } from './service-settings.ts'
 import type { Unit } from './unit-file.ts'
 import { assignmentsIn, rawWordsOf, unquote } from './unit-values.ts'
@@ -44,7 +44,7 @@ export function variablesOfUnit(unit: Unit, base: Variables): UnitVariables {
   return { all, env: all, env_file: [], paths }
 }
 
-function assignedIn({ account, expand }: Unit, line: Line): Variables {
+function assignedIn({ account, expand }: Unit, line: FileLine): Variables {
   const variables = new Map<string, string>()
   let mayBeSecret = false
   for (const [index, raw] of rawWordsOf(line.value).entries()) {
@@ -69,7 +69,7 @@ function assignedIn({ account, expand }: Unit, line: Line): Variables {
   return Object.fromEntries(variables)
 }
 
-function filesOf({ account, expand, host }: Unit, line: Line) {
+function filesOf({ account, expand, host }: Unit, line: FileLine) {
   const pattern = expand(line.value).replace(/^-/, '')
   if (!pattern.startsWith('/'))
     throw new Refusal('systemd ignores a path that is not absolute. Correct it')

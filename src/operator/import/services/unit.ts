@@ -1,8 +1,8 @@
 /** A systemd unit as a service of Muster. `unit-keys.ts` has the keys that are left out. */
 import { basename, dirname, resolve } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
-import { Account, type Line, Refusal } from './account.ts'
-import type { Host, Imported, Settings, SourceFile } from '../imported.ts'
+import { LineAccount, type FileLine, Refusal } from './account.ts'
+import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
   checkFilesOfRoot,
   commandOf,
@@ -27,7 +27,7 @@ const AGENT_STOP_MS = 150_000
 const MEM_LIMIT_MIB_MIN = 6
 
 /** Takes over a unit of the system, with its drop-ins. */
-export function importUnit(file: SourceFile, host: Host): Imported {
+export function importUnit(file: SourceFile, host: ImportHost): Imported {
   const unit = openUnit(file, host)
   const { account } = unit
   checkName(unit)
@@ -42,11 +42,11 @@ export function importUnit(file: SourceFile, host: Host): Imported {
   }
 }
 
-function openUnit(source: SourceFile, host: Host): Unit {
+function openUnit(source: SourceFile, host: ImportHost): Unit {
   const file = readUnitFile(source, host)
   const withoutEffect = linesWithoutEffect(file.lines)
   const lines = file.lines.filter(line => !withoutEffect.has(line))
-  const account = new Account(lines)
+  const account = new LineAccount(lines)
   const specifiers = specifiersOf(file, host)
   const take = (...keys: string[]) =>
     account.take(({ section, key }) => section === 'Service' && keys.includes(key))
@@ -64,7 +64,7 @@ function openUnit(source: SourceFile, host: Host): Unit {
   }
 }
 
-function settingsOf(unit: Unit): Settings {
+function settingsOf(unit: Unit): ImportedSettings {
   const { account } = unit
   const owner = ownerOf(unit)
   const directories = directoriesOf(unit, owner)
@@ -292,7 +292,11 @@ function privilegesOf(unit: Unit, user: string | undefined): false | undefined {
   return user === undefined || isForbidden || isImplied ? undefined : false
 }
 
-function directoryOf({ account, host, expand }: Unit, line: Line, user = 'root'): string | undefined {
+function directoryOf(
+  { account, host, expand }: Unit,
+  line: FileLine,
+  user = 'root',
+): string | undefined {
   const given = expand(line.value.replace(/^-/, ''))
   if (given === '') return undefined
   const path = given === '~' ? host.findAccount(user)?.home : given
@@ -329,7 +333,7 @@ function directoriesOf(unit: Unit, { user, group }: Owner) {
       if (!/^0?[0-7]{3,4}$/.test(value)) throw new Refusal('Write a mode such as 0750')
       return value
     })
-    const pathsIn = (value: string, line: Line) => {
+    const pathsIn = (value: string, line: FileLine) => {
       const names = expand(value).split(/\s+/)
       if (names.some(name => !/^\w[\w.@-]*(\/\w[\w.@-]*)*\/?$/.test(name)))
         throw new Refusal('Muster makes only directories with plain names, and no links')
@@ -426,7 +430,7 @@ function receiversOf(unit: Unit): 'all' | undefined {
 }
 
 /** @param mayFail true if every end of the command counts as a success */
-function restartOf(unit: Unit, mayFail: boolean, ignoresPipe: boolean): Settings {
+function restartOf(unit: Unit, mayFail: boolean, ignoresPipe: boolean): ImportedSettings {
   const { account, path } = unit
   const line = unit.last('Restart')
   if (line === undefined)

@@ -1,4 +1,4 @@
-import type { Caller } from '../../../cluster/tags/index.ts'
+import type { OrchestratorCaller } from '../../../cluster/tags/index.ts'
 import type { ScalingAlert } from '../sentences.ts'
 import { CallSchedule } from './call-schedule.ts'
 
@@ -9,7 +9,7 @@ export interface PoolView {
   /** The servers that are not missing. */
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
-  readonly others: readonly Caller[]
+  readonly others: readonly OrchestratorCaller[]
   /** The orchestrator's own number of replicas, if the orchestrator is an orchestrator. `isHeld`: no call may be made now. */
   readonly orchestrator?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
@@ -45,7 +45,7 @@ export class PoolCalls {
   }
 
   /** The state that this balancer announces to the other callers. */
-  get own(): Caller {
+  get own(): OrchestratorCaller {
     const rank = Math.floor(this.#failures / FAILURES_PER_RANK)
     // A single balancer need not gossip each call.
     return { name: this.#self, rank, isCalling: this.#isCalling && this.#view.others.length > 0 }
@@ -131,8 +131,9 @@ export class PoolCalls {
     }
   }
 
-  #caller(): Caller {
-    const isBefore = (a: Caller, b: Caller) => (a.rank === b.rank ? a.name < b.name : a.rank < b.rank)
+  #caller(): OrchestratorCaller {
+    const isBefore = (a: OrchestratorCaller, b: OrchestratorCaller) =>
+      a.rank === b.rank ? a.name < b.name : a.rank < b.rank
     return this.#view.others.reduce(
       (first, other) => (isBefore(other, first) ? other : first),
       this.own,

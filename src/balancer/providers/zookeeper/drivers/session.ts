@@ -2,15 +2,15 @@
 import { connect, type Socket } from 'node:net'
 import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import {
-  type Endpoint,
+  type RemoteAddress,
   localPortProblem,
-  type Login,
+  type Credentials,
   networkProblem,
   type Secret,
   type Tls,
   tlsOptionsOf,
 } from '../../../../base/outbound/index.ts'
-import { encodeFrame, type Field, Frames, type Reader, WireError } from '../codec.ts'
+import { encodeFrame, type JuteField, Frames, type Reader, WireError } from '../codec.ts'
 
 const HANDSHAKE_MS_MAX = 5_000
 /** The answer to a ping has the same limit, so a dead connection is found after 12 s. */
@@ -22,7 +22,7 @@ const OP = { ping: 11, auth: 100, close: -11 }
 
 export interface SessionOptions {
   readonly clock: Clock
-  readonly endpoint: Endpoint
+  readonly endpoint: RemoteAddress
   readonly tls: Tls
   /** The server ends the session after this time of silence. It has its own limits for the number. */
   readonly timeoutMs: number
@@ -31,14 +31,14 @@ export interface SessionOptions {
 }
 
 /** `code` is 0, or the number of ZooKeeper's error. */
-export interface Reply {
+export interface ZooKeeperReply {
   readonly code: number
   readonly body: Reader
 }
 
 interface Waiting {
   readonly timer: Timer
-  readonly take: (reply: Reply) => void
+  readonly take: (reply: ZooKeeperReply) => void
   readonly reject: (failure: Error) => void
 }
 
@@ -93,7 +93,7 @@ export class Session {
   }
 
   /** The server takes any password. A wrong one only gives no rights. @returns the code of the reply */
-  async logIn({ user, password }: Login, secret: Secret): Promise<number> {
+  async logIn({ user, password }: Credentials, secret: Secret): Promise<number> {
     const { usesTls } = this.#options.endpoint
     const problem = usesTls ? undefined : await localPortProblem(this.#socket, secret)
     if (problem !== undefined) this.#end(problem)
@@ -102,7 +102,7 @@ export class Session {
   }
 
   /** Sends a request. @param read turns the reply into the result, and throws only `WireError` */
-  ask<T>(op: number, fields: readonly Field[], read: (reply: Reply) => T): Promise<T> {
+  ask<T>(op: number, fields: readonly JuteField[], read: (reply: ZooKeeperReply) => T): Promise<T> {
     this.#xid = (this.#xid % 0x7fff_ffff) + 1
     return this.#send(this.#xid, [this.#xid, op, ...fields], ANSWER_MS_MAX, read)
   }
@@ -125,9 +125,9 @@ export class Session {
 
   #send<T>(
     xid: number | undefined,
-    fields: readonly Field[],
+    fields: readonly JuteField[],
     limitMs: number,
-    read: (reply: Reply) => T,
+    read: (reply: ZooKeeperReply) => T,
   ) {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     const { promise, resolve, reject } = deferred<T>()

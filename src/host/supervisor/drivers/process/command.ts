@@ -4,7 +4,7 @@ import { LaunchError } from '../../errors.ts'
 import { argvOf, type ServiceSpec, variablesOf } from '../../spec.ts'
 
 /** The arguments of `spawn`. */
-export interface Command {
+export interface SpawnCommand {
   readonly file: string
   readonly args: readonly string[]
   /** Undefined if the command runs as the agent's user. */
@@ -28,7 +28,7 @@ const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] a
  * for the program, because the application can often change all three (docs/decisions/0018).
  * @throws LaunchError if there is no such user or directory
  */
-export function commandFor(spec: ServiceSpec): Command {
+export function commandFor(spec: ServiceSpec): SpawnCommand {
   const { user, cwd, port } = spec
   if (cwd !== undefined && isMissing(cwd))
     throw new LaunchError(`the directory ${cwd} is missing. Make it, or change \`cwd\``)
