@@ -136,7 +136,7 @@ export class Agent {
     }
   }
 
-  /** With a maximum time, drains get half of it, then the services get a third to end. */
+  /** Stops within the maximum time, if there is one. Drains get half of it, then the services get a third to end. */
   async #stopInTime(options: { readonly leave: boolean }): Promise<void> {
     const { clock, supervisor, stopTimeoutMs: maxMs } = this.#parts
     if (maxMs === undefined) return await this.#stopAll(options)

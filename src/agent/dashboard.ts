@@ -37,7 +37,10 @@ interface DashboardDeps {
   readonly backend: () => ApiBackend | undefined
 }
 
-/** While the agent is down, no other user can take a port below 1024 and collect the keys of open pages. */
+/**
+ * The default ports. Root's is below 1024, so no other user can take it while the agent is down, and
+ * collect the keys of open pages.
+ */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
 const NOT_REVOKED_ON_DISK =

@@ -59,7 +59,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   }
 }
 
-/** In reports, `why` is a code with fields, and `reason` is its sentence. */
+/** Makes the report of a service. `why` is a code with fields, and `reason` is its sentence. */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
   const { name, state, pid, restarts, endpoint, spec, difference, hasRelease } = service
   // Without another reason, report too much memory, a replacement, an outdated configuration or a recent crash.

@@ -74,7 +74,7 @@ const SETTINGS_IN_RECEIPT_MAX = 32
 /** Owns the configuration in force. Applies the files, or returns to an earlier configuration. */
 export class Configuring {
   readonly #deps: ConfiguringDeps
-  /** Until a restart, some settings keep these values. */
+  /** The configuration at the agent's start. Some settings keep these values until a restart. */
   readonly #atStart: AgentConfig
   #inForce: AgentConfig
   #fallback: Fallback | undefined

@@ -16,7 +16,10 @@ export class NoGenerationError extends MusterError {
 }
 
 const GENERATIONS_KEPT = 20
-/** An old generation can have a password or a right that was taken away. So a key reaches only the last day. */
+/**
+ * The time after a change in which a key can undo it. An older generation can have a password or a right
+ * that was taken away.
+ */
 const UNDO_MS = 24 * 3_600_000
 
 /** Stores the balancer's settings and templates for `muster rollback`, but no certificates. */

@@ -112,7 +112,7 @@ export class Balancing implements BalancerForDrains {
     return all.slice(0, ALERTS_MAX)
   }
 
-  /** No member reports the servers that only a user's template lists. */
+  /** Returns alerts for the servers that are down and that only a user's template lists. No member reports them. */
   #downInTemplate(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []
     return this.balancer.status().pools.flatMap(({ name: pool, staticServers }) =>

@@ -21,7 +21,10 @@ interface ReportDeps {
 }
 
 const WARN_BEFORE_MS = 14 * 86_400_000
-/** A smaller difference does not matter for certificates, and a late answer can look like one. */
+/**
+ * The smallest difference of clocks that is reported. A smaller one does not matter for certificates, and a
+ * late answer can look like one.
+ */
 const CLOCK_DIFFERENCE_MS_MIN = 5 * 60_000
 
 /** Describes the certificates that Muster orders, then the user's own files that HAProxy has loaded. */

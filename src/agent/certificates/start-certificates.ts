@@ -17,7 +17,7 @@ interface CertificatesDeps extends Deps {
 }
 
 const ANSWER_MS_MAX = 5_000
-/** A hook waits until all name servers have its record. */
+/** The time limit for a hook. It is long, because a hook waits until all name servers have its record. */
 const HOOK_MS_MAX = 600_000
 
 /** Returns the host names for which Muster gets certificates. */

@@ -18,7 +18,7 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
 
-/** A balancer answers within 250 ms. After this time, the question is repeated on a new connection. */
+/** The time limit for a report, which usually takes under 250 ms. Then the question is repeated on a new connection. */
 const REPORT_MS_MAX = 1_500
 
 interface Claim {
@@ -138,7 +138,10 @@ function healthOf(
   }
 }
 
-/** After a reload, the old worker ends each connection with its next answer. That needs no line in a template. */
+/**
+ * Ends keep-alive connections by a reload: the old worker closes each one with its next answer. That needs
+ * no line in a template.
+ */
 async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
   try {
     const causes = [{ what: 'a shared address has moved, so its clients should reconnect' }]

@@ -70,7 +70,10 @@ export function manageServices(
   return services
 }
 
-/** Also reads the event log, because services are often killed when an agent stops. */
+/**
+ * Follows the stops that ended with a kill. It also reads the event log, because services are often killed
+ * when an agent stops.
+ */
 function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
   const kills = new KilledStops()
   eventLog

@@ -20,9 +20,9 @@ export interface ProcessUsage {
 
 /** /proc counts in ticks of 1/100 s on all processors that Node supports. */
 const TICK_MS = 10
-/** After this many processes, gossip gets its turn. They take about 5 ms. */
+/** The number of processes that are read without a pause, in about 5 ms. Then gossip can run. */
 const PROCESSES_AT_ONCE = 100
-/** Only a container has files with limits in this folder. */
+/** The folder of this agent's cgroup. It has files with limits only in a container. */
 const OWN_CGROUP = '/sys/fs/cgroup'
 
 /** Reads the use of all processes of this host from /proc. Other work can run in between. */

@@ -3,7 +3,7 @@ import { type Clock, formatAddress } from '../../base/tools/index.ts'
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import { isOwnQuery } from '../../cluster/peers/index.ts'
 
-/** Enough for a day if few members change. */
+/** The number of events that are kept: enough for a day if few members change. */
 const EVENTS_MAX = 4096
 const BYTES_MAX = 4 * 1024 * 1024
 const PAGE_EVENTS_MAX = 512

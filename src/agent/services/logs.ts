@@ -13,13 +13,13 @@ import { ACCESS_LOG, type HostLogs, serviceOf } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
-  /** Only on balancers. Adds the names of members to lines of HAProxy. */
+  /** The balancer of this host, if it is one. It adds the names of members to lines of HAProxy. */
   readonly balancer: Pick<Balancer, 'readAccessLine' | 'addMemberNames'> | undefined
 }
 
 /** How often a waiting request looks for new lines. One look takes 0.1 ms for each service. */
 const POLL_MS = 100
-/** After this time a search answers, and the client asks for the rest. So no search outlives its client for long. */
+/** The time limit for one answer of a search. The client asks for the rest, so no search outlives its client for long. */
 const SEARCH_MS_MAX = 500
 
 /** Answers `GET /v1/logs`. @throws NotFoundError if there is no such service */

@@ -122,7 +122,10 @@ type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
 
 /** The maximum time that a service waits for its pool's disruption budget. It is less than systemd's limit. */
 const BUDGET_WAIT_MS = 60_000
-/** A deploy repeats its request if the answer was lost. That must not restart the service again. */
+/**
+ * The time in which a repeated request of a deploy does not restart the service again. A deploy repeats it
+ * if the answer was lost.
+ */
 const REPEAT_MS = 60_000
 
 /** Returns how long a stopping agent waits for other servers. Half of the time for drains is kept for open requests. */
@@ -134,7 +137,7 @@ export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
-  /** They run beside the drain of the ring. */
+  /** Further drains, such as those of registries. They run beside the drain of the ring. */
   readonly #otherDrains: Drainer['drain'][] = []
   readonly #drainer: Drainer = {
     waitForBudget: (service, signal) => this.#leavingServices.waitForBudget(service, signal),
@@ -145,7 +148,7 @@ export class HostServices {
   }
   /** The last restart of each service that a deploy has asked for. */
   readonly #lastDeploys = new Map<string, { readonly request: RestartRequest; readonly atMs: number }>()
-  /** By service: the one replica that has the new version of a deploy, until the others follow. */
+  /** Maps a service to its canary: the one replica that has the new version of a deploy, until the others follow. */
   readonly #canaries = new Map<string, string>()
   readonly #scaledRestarts: ScaledRestarts
   /** The trial of the last change that has replaced working services. */
@@ -342,7 +345,10 @@ export class HostServices {
       if (!changing.some(instance => instance.name === name)) supervisor.deferChange(name)
   }
 
-  /** If this host has too few replicas, its canary is one more, and another host drains one. */
+  /**
+   * Chooses the canary's replica. If this host has too few replicas, the canary is one more, and another
+   * host drains one.
+   */
   async #placeCanary(service: string, last: string | undefined, signal: AbortSignal): Promise<void> {
     const isLastHere = this.#deps.supervisor.replicasOf(service).some(({ name }) => name === last)
     const added = isLastHere ? undefined : await this.#deps.scheduler.takeReplica(service, signal)
@@ -449,7 +455,7 @@ export class HostServices {
     this.#otherDrains.push(drain)
   }
 
-  /** From now on, the supervisor also replaces services in traffic, and drains them first. */
+  /** Lets the supervisor replace services that are in traffic, too. It drains them first. */
   allowReplacing(): void {
     this.#deps.supervisor.setDrainer(this.#drainer)
   }
@@ -522,7 +528,7 @@ function replacementText(next: ServiceSpec): string {
 const JOIN_WAIT_MS = 20_000
 /** The same without a join list. Other members may still join this node. */
 const NO_JOIN_WAIT_MS = 3_000
-/** Then the other members come, too. All must know the balancer that decides who may stop first. */
+/** The wait for the rest of the ring after a join. All members must know the balancer that decides who may stop first. */
 const SETTLE_MS = 3_000
 
 /**

@@ -79,7 +79,7 @@ export class HostState {
     this.#isRetryRequested = false
   }
 
-  /** After the clock was set back, times of the past would be in the future, and pauses too long. */
+  /** Corrects the saved times after the clock was set back. Otherwise they would be in the future, and pauses too long. */
   correctTimes(nowMs: number): void {
     if (this.#attempt !== undefined) this.#attempt.atMs = Math.min(this.#attempt.atMs, nowMs)
     if ((this.#selfCheckFailsSinceMs ?? 0) > nowMs) this.#selfCheckFailsSinceMs = nowMs

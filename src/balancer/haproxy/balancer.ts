@@ -31,7 +31,7 @@ import { ServerFilter } from './server-filter.ts'
 import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 
 interface ServerListOptions {
-  /** When this node first joined the ring, ms of the clock. */
+  /** The time at which this node first joined the ring, in ms of the clock. */
   readonly joinedAtMs?: number | undefined
   /** All known members by name. Their state says why a server is no longer announced. */
   readonly members?: MemberStates

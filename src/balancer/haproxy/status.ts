@@ -172,7 +172,10 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
   })
 }
 
-/** Each pool takes a search of the whole file, and the status is read several times a second. So the results are kept. */
+/**
+ * A cache of the pools in a file. Each pool takes a search of the whole file, and the status is read
+ * several times a second.
+ */
 const poolsInFile = new WeakMap<
   object,
   { readonly config: BalancerConfig; readonly pools: Map<string, PoolInFile> }

@@ -19,11 +19,14 @@ export interface LoggedRequests {
   readonly all: LogSample
 }
 
-/** A line is in the log a moment after HAProxy has counted its request. */
+/**
+ * The number of further samples that read all lines. A line reaches the log a moment after HAProxy has
+ * counted its request.
+ */
 const LATE_SAMPLES = 2
-/** Each has 256 KiB. Together about 30,000 requests. */
+/** The limit of pages in one read. Each has 256 KiB; together they have about 30,000 requests. */
 const PAGES_MAX = 20
-/** Each sample has the newest lines, at most so many. That limits the cost, whatever the traffic is. */
+/** The limit of lines for one sample, which takes the newest. That bounds the cost, whatever the traffic is. */
 export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
 const COMPLETE = ' -- '

@@ -16,7 +16,10 @@ export interface RequestFailure {
   readonly lastMs: number
 }
 
-/** A client that leaves sooner has not given up. It has clicked on another link, for example. */
+/**
+ * The wait after which a client that leaves has given up. One that leaves sooner has clicked on another
+ * link, for example.
+ */
 const GAVE_UP_MS_MIN = 1_000
 const PATH_LENGTH_MAX = 80
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
@@ -26,7 +29,7 @@ const ANY = '*'
 const ID_OR_SECRET = /^\d+$|^(?=.*\d).{12,}$|^[^.-]{24,}|@|%40/
 const ODD_CHARACTERS = /[^\w/.%~:,=+*-]/g
 
-/** By HAProxy's termination state. */
+/** Maps HAProxy's termination state to the code of a failure. */
 const CODES: Readonly<Record<string, FailureCode>> = {
   '--': 'server-error',
   SC: 'no-connection',

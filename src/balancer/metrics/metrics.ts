@@ -26,12 +26,12 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
   readonly notableVisitors: () => Promise<NotableVisitors>
 }
 
-/** A slow sample shortens the pause after it, but not below this. */
+/** The shortest pause between two samples. A slow sample shortens the pause after it. */
 const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
 /** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
 const SERIES_KEPT_MS = 600_000
-/** With very many servers, the other servers have no answer times. */
+/** The limit of servers whose answer times are kept. Further servers have none. */
 const TIMED_SERVERS_MAX = 1_000
 /** The buckets for Prometheus: powers of 2, at which a histogram is exact. */
 const BOUNDS_MS = [
@@ -50,7 +50,7 @@ export class Metrics {
   readonly #serverSampler: ServerSampler
   readonly #lastHour = new LastHour()
   #pools = new Map<string, Series>()
-  /** By `pool address`. `seenAtMs`: the last sample with the server. */
+  /** The series of each server, by `pool address`. `seenAtMs` is the time of the last sample with the server. */
   readonly #servers = new Map<string, { readonly series: Series; seenAtMs: number }>()
   /** Servers that have started at the address of another one. Their next sample has the requests of both. */
   readonly #replaced = new Set<string>()

@@ -20,7 +20,7 @@ const FAILURES_MAX = 32
 export class PoolSampler {
   readonly #deps: PoolSamplerDeps
   readonly #poolOf: PoolOf
-  /** By backend. */
+  /** The totals of each backend at the last sample. */
   #last: ReadonlyMap<string, BackendTotals> | undefined
   #waiting: ReturnType<Balancer['countWaiting']> = new Map()
 

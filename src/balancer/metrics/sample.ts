@@ -9,7 +9,7 @@ export interface Sample {
   readonly wallMs: number
   /** The time since the last sample: a second, or more if HAProxy has not answered in between. */
   readonly spanMs: number
-  /** By name. Has all pools. */
+  /** The sample of each pool, by name. No pool is left out. */
   readonly pools: ReadonlyMap<string, PoolSample>
   /** A server that is left out is idle, unless `serverSpanMs` is 0. */
   readonly servers: readonly ServerSample[]
@@ -77,7 +77,7 @@ export const NO_REQUESTS: PoolSample = {
   meanMs: 0,
 }
 
-/** One address in all backends of a pool. */
+/** The traffic of one server: of its address in all backends of its pool. */
 export interface ServerSample {
   readonly pool: string
   /** `ip:port` */

@@ -4,12 +4,12 @@ import type { RequestFailure } from './failures.ts'
 import { addTo, type Histogram } from './histogram.ts'
 import type { TimedAnswer } from './sample.ts'
 
-/** A share of failed requests needs this many requests. */
+/** The number of requests that is needed to tell a share of failed requests. */
 export const RECENT_REQUESTS_MIN = 20
-/** With fewer answers, the 95 % would be the slowest answer or two. */
+/** The number of answers that is needed for percentiles. With fewer, the 95th would be the slowest answer or two. */
 const RECENT_ANSWERS_MIN = 50
 const RECENT_MS = { min: 10_000, max: 3_600_000 }
-/** A server can answer with any status, and each would be a series in Prometheus. */
+/** The limit of kinds of failures. A server can answer with any status, and each would be a series in Prometheus. */
 const FAILURE_KINDS_MAX = 30
 
 export const NO_TRAFFIC: TrafficMetrics = { requests: 0, failed: 0, waiting: 0 }
@@ -19,7 +19,7 @@ interface Counts {
   readonly failed: number
   /** Answers with a status 5xx. */
   readonly errors: number
-  /** Only servers have these two. */
+  /** Only the series of a server has this field and the next one. */
   readonly connectErrors?: number
   readonly broken?: number
 }

@@ -9,7 +9,7 @@ export interface ServerSamplerDeps {
     readonly pid: number | undefined
     readonly servers: readonly ServerCounters[]
   }>
-  /** By `backend/server`. */
+  /** Returns the long sessions of each server, by `backend/server`. */
   readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
 }
 

@@ -13,7 +13,7 @@ export interface SlowPath {
   readonly maxMs: number
 }
 
-/** An answer is slow from this time. Quicker ones need no path, which saves most of the work. */
+/** The time from which an answer is slow. Quicker answers need no path, which saves most of the work. */
 export const SLOW_MS = 250
 
 /** Writes a slow path as a list of its values. */

@@ -6,7 +6,7 @@ import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 /** HAProxy's mean covers 1,024 requests. With fewer than this in a second, it is minutes old. */
 const ANSWER_RATE_MIN = 10
 const SECONDS_KEPT = 600
-/** One hour, in steps of ten seconds. */
+/** The number of ten-second steps that are kept: one hour. */
 const TENS_KEPT = 360
 
 export function poolMetrics(pool: PoolSample, spanMs: number): TrafficMetrics {

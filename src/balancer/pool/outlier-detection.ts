@@ -46,7 +46,10 @@ const EJECTION = { minMs: 10_000, maxMs: 5 * 60_000 }
 const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
-/** A pool is silent after this time, if so many requests are open. One slow request can block the only worker. */
+/**
+ * A pool is silent after `msMin`, if `openMin` requests are open. One is too few: a slow request can block
+ * the only worker.
+ */
 const SILENT = { msMin: 1_500, openMin: 3 }
 
 /** The settings of a pool with `outliers: true`. `outliers` is undefined in mode tcp, where HAProxy sees no answers. */

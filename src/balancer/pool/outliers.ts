@@ -62,7 +62,7 @@ const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
 /** Garbage collection or a slow page can block a server for seconds. After this time, it hangs. */
 const CONFIRM_MS_MIN = 10_000
-/** When a database comes back, or an overload ends, the servers answer within this time of each other. */
+/** The time within which all servers answer again when a database comes back, or an overload ends. */
 const WITNESS_MS = 7_000
 /** Muster also probes this many good servers. They show whether the probe fails everywhere. */
 const WITNESSES = 2
@@ -70,7 +70,7 @@ const WITNESSES = 2
 const ANSWERING_MS = 5_000
 /** Fewer errors say nothing. Envoy's `consecutive_5xx` has the same default. */
 const ERRORS_MIN = 5
-/** Above this number of errors, all counts are halved. So a long outage of all servers is soon forgotten. */
+/** The number of errors above which all counts are halved. So a long outage of all servers is soon forgotten. */
 const ERRORS_MAX = 200
 /** The two-proportion z-test must give 4 standard deviations. Chance does that once in 30,000 tests. */
 const Z_SQUARED_MIN = 16
@@ -80,7 +80,7 @@ const GOOD_SHARE_MAX = 0.6
 const EJECTION = { minMs: 10_000, maxMs: 60_000 }
 /** A server whose probe also fails is tried again after this time. After this time without an ejection, its count begins at 0. */
 const RETRY_MS = 5 * 60_000
-/** So many ejections without a good answer between them confirm the fault. */
+/** The number of ejections that confirms a fault, if there was no good answer between them. */
 const EJECTIONS_TO_CONFIRM = 3
 
 /** The requests of one server and of its peers in the same time. */

@@ -35,7 +35,7 @@ export interface Decided {
   readonly servers: readonly Readonly<Server>[]
   /** Servers that were just removed from the table. HAProxy must put them into maintenance. */
   readonly removed: readonly Readonly<Server>[]
-  /** When to decide again even if nothing happens, ms of the clock. May be infinite. */
+  /** The time of the next decision even if nothing happens, in ms of the clock. It may be infinite. */
   readonly recheckAtMs: number
 }
 
@@ -51,7 +51,7 @@ export class ServerTable {
   /** Adopted servers whose `liveness` has always been `unclaimed`. */
   readonly #neverClaimedKeys = new Set<string>()
   #adoptedCount = 0
-  /** When half of the adopted servers had been claimed, ms of the clock. */
+  /** The time at which half of the adopted servers had been claimed, in ms of the clock. */
   #halfClaimedAtMs: number | undefined
 
   /** @param probesPlain whether this agent probes new `plain` servers of a pool */
@@ -266,7 +266,7 @@ export class ServerTable {
     this.#setLiveness(server, state === 'alive' ? 'withdrawn' : (state ?? 'unclaimed'), nowMs)
   }
 
-  /** Also records a failure if a server is withdrawn without a drain. */
+  /** Sets the liveness of a server. Records a failure if the server is withdrawn without a drain. */
   #setLiveness(server: Server, liveness: Server['liveness'], nowMs: number): void {
     const wasReady =
       server.liveness === 'alive' && server.wanted.state === 'ready' && isInTraffic(server)

@@ -15,7 +15,7 @@ export interface Decision {
   readonly reason: Reason
   /** The server is deleted from the table, and its slot in HAProxy becomes free. */
   readonly isRemoved?: boolean
-  /** When to decide again even if nothing happens, ms of the clock. */
+  /** The time of the next decision even if nothing happens, in ms of the clock. */
   readonly recheckAtMs?: number
   /** An untrusted peer may have the server's address. When its agent is back, the server must pass a probe first. */
   readonly isDead?: boolean
@@ -110,7 +110,7 @@ export interface Server {
   checksFail: boolean
   /** How often checks have taken the server out of traffic. Failures during a drain do not count. */
   downs: number
-  /** When checks began to fail, ms of the clock. Undefined if they pass, or in maintenance. */
+  /** The time at which checks began to fail, in ms of the clock. Undefined if they pass, or in maintenance. */
   downSinceMs: number | undefined
   /** The last time when checks failed, if the server has worked before and its agent has not come back since. */
   lastDownMs: number | undefined

@@ -4,7 +4,7 @@ import { canonicalIp, formatAddress, quoteLine } from '../../base/tools/index.ts
 import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
 import type { Entry } from './registry.ts'
 
-/** A pool has at most as many slots. */
+/** The limit of entries in a list. No pool has more slots. */
 export const ENTRIES_MAX = 10_000
 /** The last part is no number. Otherwise the resolver would read `10.1` as 10.0.0.1. */
 export const HOST_NAME = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*(?!(?:\d+|0x[\da-f]*)\.?$)\w[\w-]{0,62}\.?$/
@@ -27,7 +27,7 @@ export function hostNamesIn(entries: readonly Entry[]): string[] {
   return [...hosts].filter(host => isIP(host) === 0 && HOST_NAME.test(host))
 }
 
-/** Each entry becomes a server, or a sentence in `refused`. Of entries with one address, the best state counts. */
+/** Turns each entry into a server, or into a sentence in `refused`. Of entries with one address, the best state counts. */
 export function toServers(entries: readonly Entry[], context: EntryContext) {
   const byAddress = new Map<string, WantedServer>()
   const refused: string[] = []

@@ -4,7 +4,7 @@ import { quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
 export interface RegistryInstance extends Entry {
-  /** No other instance of the service has it. */
+  /** An id that is unique among the instances of the service. */
   readonly id: string
   readonly tags: readonly string[]
 }

@@ -47,7 +47,7 @@ interface Running {
   readonly wish: Wish
   readonly provider: Provider
   readonly scope: Scope
-  /** It stays in force while the provider has no list. */
+  /** The provider's last list. It stays in force while the provider has no new one. */
   last: ServerList
   /** The provider has had a list since its start. */
   hasAnswered: boolean
@@ -90,7 +90,7 @@ export class PoolProviders implements AsyncDisposable {
   readonly #deps: PoolProvidersDeps
   readonly #file: StateFile<{ servers: readonly WantedServer[]; origins: readonly string[] }>
   readonly #changes: Listeners<readonly PassCause[]>
-  /** Their providers may still be starting. */
+  /** The providers that the configuration asks for. They may still be starting. */
   #wishes: readonly Wish[] = []
   #running: readonly Running[] = []
   #poolsWithoutRing: ReadonlySet<string> = new Set()

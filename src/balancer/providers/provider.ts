@@ -11,7 +11,7 @@ import type { Workload } from './workload.ts'
  * `test/support/provider-conformance.ts` checks what all providers promise.
  */
 export interface Provider {
-  /** Each of its servers gets this source. */
+  /** The source that each server of this provider gets. */
   readonly source: Source
   /** Returns what the provider knows now. Does not wait, and never throws. */
   list(): Listing
@@ -24,7 +24,7 @@ export interface Provider {
   configure?(settings: BalancerSettings): void
   /** Learns that HAProxy's checks of a server have begun to fail. */
   doubt?(server: NamedServer): void
-  /** Only if an orchestrator runs its servers. The pool's `scale` then sets their number. */
+  /** The workload, if an orchestrator runs the provider's servers. The pool's `scale` then sets their number. */
   readonly workload?: Workload | undefined
 }
 
@@ -38,14 +38,17 @@ export interface ServerList {
   readonly refused?: readonly string[]
   /** Names the parts of the input that have no effect, such as `label "job"`. */
   readonly ignored?: readonly string[]
-  /** Only if the servers belong to members, which can fail and leave. */
+  /** The state of the ring, if the servers belong to members, which can fail and leave. */
   readonly ring?: RingState
 }
 
 /** The facts about members that tell why a server is missing from the list. */
 export interface RingState {
   readonly members: MemberStates
-  /** When this node first saw another live member, ms of the clock. Until then, the list lacks their servers. */
+  /**
+   * The time at which this node first saw another live member, in ms of the clock. Until then, the list
+   * lacks their servers.
+   */
   readonly joinedAtMs: number | undefined
   /** How many invalid tags were read since the start. */
   readonly invalidTagCount: number

@@ -22,7 +22,7 @@ export class Providers {
   /** The servers in the previous agent's lists, until the first call of `list`. */
   #former: readonly WantedServer[] = []
   #closedPools: ProviderAlert[] = []
-  /** From the last call of `list`. */
+  /** The reports of the ring's providers at the last call of `list`. */
   #ringReports: ReportProvider[] = []
 
   private constructor(ofRing: readonly Provider[], ofPools: PoolProviders) {
@@ -134,7 +134,7 @@ function withoutThoseOf(others: readonly WantedServer[], servers: readonly Wante
   return servers.filter(server => !taken.has(keyOf(server)))
 }
 
-/** Such a server does not enter its pool. If it is there, it is drained. */
+/** Marks a server as unlisted. It does not enter its pool; if it is there, it is drained. */
 function unlisted(server: WantedServer): WantedServer {
   const isPresent = server.liveness === 'alive' || server.liveness === 'failed'
   return isPresent ? { ...server, liveness: 'unlisted' } : server

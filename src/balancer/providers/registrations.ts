@@ -16,9 +16,9 @@ import type { ProviderAlert } from './sentences.ts'
 type RegistryName = keyof Registrars
 
 const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
-/** Not each change is reported, such as one of the section `providers`. */
+/** The interval of a full review. Some changes are not reported, such as one of the section `providers`. */
 const REVIEW_MS = 1_000
-/** A new leader needs no alert. */
+/** The time for which a failure raises no alert. A registry needs it to elect a new leader. */
 const QUIET_MS = 2_000
 
 interface RegistrationsDeps extends Deps {
@@ -57,7 +57,7 @@ export class Registrations {
   readonly #wasIpOwn: boolean
   /** Undefined while the code is loaded. */
   readonly #creators = new Map<RegistryName, CreateRegistrar | undefined>()
-  /** By `Registrar.list`. */
+  /** The open lists, by `Registrar.list`. */
   readonly #lists = new Map<string, OpenList>()
   readonly #review: TickTimer
   #isClosed = false

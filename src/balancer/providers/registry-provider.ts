@@ -21,7 +21,7 @@ import type { Workload } from './workload.ts'
 /** Lists come at most this often. So a registry that answers at once keeps no processor busy. */
 const PAUSE_MS = 100
 const RETRY_MS_MAX = 5_000
-/** A new leader, or a connection that a proxy has closed, needs no alert. */
+/** The number of failures that raise no alert. A new leader, or a connection that a proxy has closed, causes one. */
 const QUIET_FAILURES = 1
 const FIRST_LOOK_MS_MAX = 2_000
 /** Host names and lost servers have their own times. */

@@ -15,7 +15,7 @@ export interface Registry {
    * @throws an error whose message is a part of a sentence: what has failed, and which setting or right helps
    */
   watch(signal: AbortSignal): AsyncIterable<Entries>
-  /** Only if an orchestrator runs the servers. */
+  /** The workload, if an orchestrator runs the servers. */
   readonly workload?: Workload
 }
 
@@ -47,7 +47,7 @@ export interface Entry {
    * is in maintenance or fails its checks. `lost`: the registry has lost touch with its node, so HAProxy's checks decide.
    */
   readonly state: 'ready' | 'draining' | 'lost'
-  /** It gets requests only while no other server takes any. */
+  /** True if the server gets requests only while no other server takes any. */
   readonly isBackup?: boolean | undefined
   /** Follows the name of the list in a sentence about a server that drains, such as `has it in maintenance`. */
   readonly why?: string | undefined

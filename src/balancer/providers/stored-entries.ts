@@ -4,7 +4,7 @@ import * as z from 'zod'
 import { parseHostPort, quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
-/** No sentence quotes a value, because a wrong prefix can lead to secrets. */
+/** An entry, or the reason why it is refused. No sentence quotes a value, because a wrong prefix can lead to secrets. */
 export type ParsedEntry =
   | { readonly entry: Entry; readonly ignored: readonly string[] }
   | { readonly refused: string }

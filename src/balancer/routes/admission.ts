@@ -150,7 +150,7 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
   return { settings, admitted: [...admitted], hosts, titles, blocked, unusedPools, refusals }
 }
 
-/** With `leastconn`, idle servers take turns, whatever their weights are. */
+/** Chooses the pool's `balance`. With `leastconn`, idle servers take turns, whatever their weights are. */
 function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): PoolSettings {
   return replicas.some(({ hasWeights }) => hasWeights)
     ? { ...settings, balance: 'roundrobin' }
@@ -180,7 +180,10 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
   })
 }
 
-/** Beside sites of labels, such a pool gets only the requests of scanners. They must not wait, or count as failed. */
+/**
+ * Finds default pools that nothing uses. Beside label routes, they get only the requests of scanners, which
+ * must not wait or count as failed.
+ */
 function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
   if (own.template !== 'slots' && own.template !== 'named') return []
   const frontends = Object.values(own.frontends)

@@ -2,7 +2,10 @@ import { groupBy } from '../../base/tools/index.ts'
 import { claimKey } from './admission.ts'
 import type { RouteClaim } from './route-group.ts'
 
-/** Enough to find one bad claim among 500. With more bad ones, good claims of the same member go, too. */
+/**
+ * The limit of checks for one member: enough to find one bad claim among 500. With more bad ones, its good
+ * claims go, too.
+ */
 const CHECKS_PER_MEMBER_MAX = 20
 
 /**

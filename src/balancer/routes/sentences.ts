@@ -25,12 +25,12 @@ export type ContainerReason =
       readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
-  /** Its labels name `port`, which is the host's side of `innerPort`. */
+  /** The container's labels name `port`, which is the host's side of `innerPort`. */
   | { readonly code: 'container-port-outer'; readonly port: number; readonly innerPort: number }
-  /** Only the balancer of its own host reaches it. `ip`: the port is published, but only on this address. */
+  /** Only the balancer on the container's host reaches it. `ip`: the port is published, but only on this address. */
   | { readonly code: 'container-unpublished'; readonly port: number; readonly ip?: string | undefined }
   | { readonly code: 'container-refused'; readonly problems: string }
-  /** It is a service of Swarm, which has the labels itself. */
+  /** The container belongs to a service of Swarm, which has the labels itself. */
   | { readonly code: 'container-of-swarm' }
   | { readonly code: 'container-host-silent' | 'container-not-taken' }
 

@@ -14,7 +14,10 @@ export interface Claim {
 
 /** Two claims are a conflict only if both are repeated this long after they first met. */
 const CONFIRM_MS = 300
-/** In a planned move, the report of the former active balancer can be late on a busy machine. */
+/**
+ * The wait before an overlap counts in a planned move. The report of the former active balancer can be late
+ * on a busy machine.
+ */
 const CONFIRM_PLANNED_MS = 2_000
 const NONE_ACTIVE_AFTER_MS = 1_000
 const CONFLICT_SHOWN_MS = 600_000
@@ -98,7 +101,10 @@ export class ActiveBalancers {
     return [...claims].sort((a, b) => b.sinceMs - a.sinceMs).slice(0, 1)
   }
 
-  /** Each report makes a time later by its own delay. Balancers that took such times from each other would never forget. */
+  /**
+   * Tells whether a report has news. Each report makes a time later by its delay, so balancers that copied
+   * times from each other would never forget.
+   */
   #isNews(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true
     const isSame = active.join() === this.#conflict.active.join()

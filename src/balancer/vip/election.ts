@@ -74,7 +74,7 @@ interface Taking {
 const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
 /** A move waits this long for the stick tables. It must not wait until the offer ends, because a stop would then break all connections. */
 const LEARNING_MS_MAX = 3_000
-/** An offer can leave the report before the successor has seen the address on its interface. */
+/** The time for which a successor keeps taking over after the offer has gone, which can be before it sees the address. */
 const TAKING_LINGER_MS = 1_000
 /** A balancer can lose the address this long before its successor's report says that it is active. */
 const SUCCESSOR_REPORT_MS_MAX = 3_000
@@ -88,7 +88,7 @@ const COUNT_MS = 60_000
 const TURN_MS = 1_500
 /** Two balancers were in conflict if both were active for this time. */
 const OVERLAP_MS_MIN = 1_000
-/** A backup whose own cable is cut takes over, too. Within this time, its health shows the cut. */
+/** The time within which a backup's health shows that its own cable is cut. Such a backup takes the address, too. */
 const CUT_NOTICED_MS = 10_000
 
 export class Election {
@@ -301,7 +301,7 @@ export class Election {
     return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
   }
 
-  /** After a freeze or a cut, a balancer learns only from a later report that another one was active, too. */
+  /** Looks for a time in which two balancers were active. After a freeze or a cut, only a later report shows it. */
   #lookForOverlap({ self }: ElectionView, other: Other | undefined, nowMs: number): void {
     const loss = this.#loss
     if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
@@ -412,7 +412,10 @@ function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: Elec
   return isActiveElsewhere || failover.hook !== null || (isUnanswered && !isStarting)
 }
 
-/** Without the address on `lo`, the connections end with the move. Without `ss`, nobody can count them. */
+/**
+ * Tells whether a balancer can drain its connections. Without the address on `lo`, they end with the move.
+ * Without `ss`, nobody can count them.
+ */
 function canDrain({ obstacle }: Standing): boolean {
   return obstacle !== 'arp-settings' && obstacle !== 'no-ss'
 }

@@ -44,7 +44,7 @@ const RETRY = { minMs: 1_000, maxMs: 30_000 }
  * may have been active during a cut that this one has never noticed (keepalived#100).
  */
 const REPEAT_MS = 10_000
-/** Only a new active balancer is reported at once. A lost address and a changed setting are found in this time. */
+/** The interval of a look for a lost address or a changed setting. Only a new active balancer is reported at once. */
 const LOOK_MS = 500
 
 /** Runs one call at a time for each address, and only with the newest active balancer. */

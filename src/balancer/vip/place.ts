@@ -11,7 +11,7 @@ export interface HostAddress {
 
 export interface VipPlace {
   readonly interface: string
-  /** This host's own address there. VRRP's packets, and those of old connections, go to it. */
+  /** This host's own address on the interface. VRRP's packets, and those of old connections, go to it. */
   readonly source: string
 }
 

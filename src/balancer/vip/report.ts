@@ -8,7 +8,10 @@ import { MOVE_CAUSES, OBSTACLES, ROLES } from './status.ts'
 /** Maximum number of other balancers. */
 export const OTHERS_MAX = 15
 
-/** A balancer without an agent can still run keepalived. If it got no more VRRP packets, it would take the address. */
+/**
+ * The time after which a balancer is forgotten. Without an agent, it can still run keepalived, which takes
+ * the address if it gets no VRRP packets.
+ */
 export const FORGET_AFTER_MS = 24 * 3_600_000
 
 const name = z.string().max(128)

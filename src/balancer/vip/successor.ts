@@ -56,7 +56,10 @@ export function successorOf(
   return target && { to: target.node }
 }
 
-/** Only one balancer can get forwarded packets. So a move to a third one waits, but a move back does not. */
+/**
+ * Plans a move that may wait for the running one. Only one balancer can get forwarded packets, so a move to
+ * a third one waits, but a move back does not.
+ */
 function afterRunningMove({ node }: Other, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }
 }

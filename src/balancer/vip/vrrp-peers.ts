@@ -5,7 +5,10 @@ export class VrrpPeers {
   /** Maps the source of each balancer to the last time at which any balancer heard its agent. */
   #heardAtMs = new Map<string, number>()
 
-  /** Also takes the peers of the others. After a boot, only they can tell of a balancer whose agent is gone. */
+  /**
+   * Learns the peers, also those that other balancers name. After a boot, only they can tell of a balancer
+   * whose agent is gone.
+   */
   learn(others: readonly Other[], nowMs: number): void {
     const heard = others.flatMap(({ source, peers, heardAtMs }) => [
       ...(source === undefined ? [] : [[source, heardAtMs] as const]),

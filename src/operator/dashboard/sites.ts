@@ -33,9 +33,9 @@ export interface Site {
   readonly isServing: boolean
 }
 
-/** With more pools, the overview is a list and no map. */
+/** The limit of pools on the map. With more, the overview is a list. */
 const MAP_POOLS_MAX = 3
-/** Only so many sites in trouble are open. The others are the first rows. */
+/** The limit of sites in trouble that are shown open. The others are the first rows. */
 const OPEN_MAX = 4
 /** The metrics of a site are means of this time, or those of a small one would jump between 0 and 1. */
 const MEAN_MS = 10_000

@@ -52,7 +52,7 @@ export function obstacleIn(
   return undefined
 }
 
-/** Such as `web.service:7`. */
+/** Formats the place of a line, such as `web.service:7`. */
 export function placeOf({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
   return line === undefined ? path : `${path}:${line}`
 }

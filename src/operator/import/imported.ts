@@ -45,7 +45,7 @@ export interface Imported {
   readonly secrets?: readonly string[]
   /** The commands that end the old program before the agent starts. */
   readonly stopCommands?: readonly string[]
-  /** Each line that is not carried over with the same meaning. */
+  /** The lines that are not carried over with the same meaning. */
   readonly differences?: readonly ImportDifference[]
 }
 

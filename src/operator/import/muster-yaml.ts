@@ -4,7 +4,7 @@ import { type ImportDifference, placeOf } from './differences.ts'
 import { ImportError, type Imported, type ImportedSettings } from './imported.ts'
 
 export interface YamlOptions {
-  /** For error messages. */
+  /** The file's path, for error messages. */
   readonly path: string
   /** The file's present text. Undefined if there is none. */
   readonly text: string | undefined
@@ -82,7 +82,7 @@ export function yamlWithoutSecrets(text: string, imported: readonly Imported[]):
   return hideSecrets(document.toString({ lineWidth: 0 }))
 }
 
-/** Longer maps and lists have one line for each entry. */
+/** The length up to which a map or list is written on one line. A longer one has a line for each entry. */
 const FLOW_CHARS_MAX = 80
 
 function newFile({ join, newKey }: YamlOptions): string {

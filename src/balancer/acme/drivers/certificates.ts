@@ -71,7 +71,7 @@ type UpdateHaproxy = (texts: ReadonlyMap<string, string>) => Promise<void>
 const PASS_INTERVAL_MS_MIN = 1_000
 const PASS_INTERVAL_MS_MAX = 30_000
 const SELF_CHECK_INTERVAL_MS = 10_000
-/** A balancer that does not answer may be ordering. After this time, orders no longer wait for it. */
+/** The time for which orders wait for a balancer that does not answer, because it may be ordering. */
 const SILENCE_MS_MAX = 20_000
 const CA_BYTES_MAX = 2 ** 20
 const RECORDED_MAX = 1_000
@@ -91,7 +91,10 @@ export class Certificates {
   #settings: AcmeSettings
   /** The last answer of each other balancer. */
   #others: ReadonlyMap<string, AcmeState> = new Map()
-  /** By balancer: how far this one's clock was ahead at the last answer, and the ends of its certificates by host name. */
+  /**
+   * The last answer of each balancer: how far our clock was ahead of its clock, and the ends of its
+   * certificates by host name.
+   */
   readonly #lastKnown = new Map<string, LastKnown>()
   /** The time since which orders wait for a balancer that does not answer (`clock.nowMs`). */
   #silentSinceMs: number | undefined

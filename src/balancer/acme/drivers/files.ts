@@ -12,9 +12,9 @@ import { type OrderAttempt, attemptSchema } from '../shared-state.ts'
 import type { HostState } from '../host-state.ts'
 import { type Certificate, leafOf, PEM_BYTES_MAX, readCertificate } from '../certificate.ts'
 
-/** One write at a time in this process, so that no placeholder replaces a new certificate. */
+/** The queue of all writes in this process, so that no placeholder replaces a new certificate. */
 const writes = new JobQueue()
-/** At least 16 bytes in Base64. */
+/** Matches a secret of at least 16 bytes in Base64. */
 const SECRET = /^[A-Za-z0-9+/]{22,}=*$/
 
 /** The files in `<state_dir>/certificates`. Only the agent's user can read them. */

@@ -32,13 +32,13 @@ const ANSWER_MS_MAX = 30_000
 const ANSWER_BYTES_MAX = 2 ** 20
 /** The maximum wait for the authority to check a challenge, or to sign. */
 const STATUS_MS_MAX = 120_000
-/** An order needs about 20 requests, and 60 more for each longest wait. */
+/** The limit of requests for one order. It needs about 20, and 60 more for each longest wait. */
 const REQUESTS_MAX = 250
 /** The pause after a rate limit, if the authority names none. */
 const RATE_LIMIT_PAUSE_MS = 3_600_000
 /** A renewal may be early by this part of the certificate's lifetime. No clock is exact. */
 const CLOCK_TOLERANCE_SHARE = 1 / 20
-/** An account seldom has more than one valid authorization for a name. */
+/** The limit of tries. An account seldom has more than one valid authorization for a name. */
 const AUTHORIZATIONS_MAX = 5
 const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
 
@@ -122,7 +122,7 @@ class Ordering {
       await this.#client.createAccount({ termsOfServiceAgreed: true, ...contact })
   }
 
-  /** With a wrong clock, each new certificate would seem to be due again. */
+  /** Checks this host's clock. With a wrong one, each new certificate would seem to be due again. */
   #checkClock(): void {
     const { replaces, settings } = this.#request
     if (replaces?.authority !== settings.directory) return

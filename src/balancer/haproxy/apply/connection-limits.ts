@@ -53,7 +53,7 @@ interface Overflow {
 
 type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
-/** So many failed connections take a server out (`error-limit`). */
+/** The number of failed connections that takes a server out (`error-limit`). */
 const LATE_CONNECTIONS_MIN = 3
 /** Fewer visitors who leave in a sample say nothing about the queue. */
 const ABORTS_MIN = 3

@@ -71,7 +71,7 @@ export class Decisions {
   readonly backupKeys = new Set<string>()
   /** Retries by pool, since this agent's start or HAProxy's last reload. */
   readonly retries = new Map<string, number>()
-  /** When this node first joined the ring, ms of the clock. */
+  /** The time at which this node first joined the ring, in ms of the clock. */
   joinedAtMs: number | undefined
   readonly #deps: DecisionDeps
   readonly #prober: Prober
@@ -368,9 +368,12 @@ function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
 }
 
 const PROBE_TIMEOUT_MS = 1_000
-/** A probe waits behind the requests of a busy server. A new one would go to the end of the line again. */
+/**
+ * The time limit for a probe. It is long, because a probe waits behind the requests of a busy server, and a
+ * new one would begin at the end of the queue.
+ */
 const LIVENESS_TIMEOUT_MS = 30_000
-/** If thousands of probes run at the same time, most of them time out. */
+/** The limit of concurrent probes. If thousands run at the same time, most of them time out. */
 const PROBES_MAX = 256
 /** The pause after a good probe, and the longest pause after failed ones. */
 const PAUSE_MS = 1_000

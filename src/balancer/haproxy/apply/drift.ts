@@ -29,7 +29,7 @@ interface ReviewedChange {
   readonly change: Change
   /** True if a foreign change of HAProxy's file or of its loaded configuration stays. */
   readonly keepsFile: boolean
-  /** When to review the foreign changes that stay, ms of the clock. May be infinite. */
+  /** The time of the next review of the foreign changes that stay, in ms of the clock. It may be infinite. */
   readonly recheckAtMs: number
 }
 

@@ -53,7 +53,7 @@ export interface Receipt extends Author {
   readonly changes: readonly ServerChange[]
 }
 
-/** A change of many servers has thousands of commands. A few hundred explain it. */
+/** The limit of commands in a receipt. A change of many servers has thousands, but a few hundred explain it. */
 const COMMANDS_MAX = 500
 const CAUSES_MAX = 32
 

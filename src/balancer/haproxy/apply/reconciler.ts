@@ -80,7 +80,7 @@ const NEVER = Number.POSITIVE_INFINITY
 /** The pause after commands until a pass checks their effect. Doubles if that pass sends more. */
 const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
 const RELOAD_SPACING_MS = 1_000
-/** An unknown reply causes a reload, but only once in this time. */
+/** The shortest time between two reloads that an unknown reply causes. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
 const OLD_FILE_AT_RESTART =

@@ -111,7 +111,7 @@ export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number 
   return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout
 }
 
-/** A check waits behind the requests of a busy server. After this time, visitors have left, too. */
+/** The time limit for a check that waits behind the requests of a busy server. After this time, visitors have left, too. */
 const LATE_CHECK_MS = 30_000
 
 /** Returns false if the agent's probe may be less strict than HAProxy's checks. */

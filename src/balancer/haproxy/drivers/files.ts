@@ -42,7 +42,7 @@ export async function readAttachments(references: readonly Reference[]): Promise
   return new Map(found.flat())
 }
 
-/** Without O_NONBLOCK, opening a pipe could block a thread of Node.js for ever. */
+/** The flags for reading a file. Without O_NONBLOCK, opening a pipe could block a thread of Node.js for ever. */
 const READ = constants.O_RDONLY | constants.O_NONBLOCK
 
 async function readReference({ kind, path }: Reference): Promise<[string, Attachment][]> {

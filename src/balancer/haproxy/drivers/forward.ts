@@ -28,7 +28,7 @@ export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
  */
 export const WORKER_PID_HEADER = 'x-muster-queue'
 
-/** More than HAProxy accepts, so that only HAProxy's own limit counts. */
+/** The size limit of headers. It is more than HAProxy accepts, so that only HAProxy's own limit counts. */
 export const HEADER_BYTES_MAX = 65_536
 
 /** Headers that a proxy must not pass on (RFC 9110, section 7.6.1). */

@@ -72,7 +72,7 @@ interface RequestQueueDeps {
 const POLL_MS = 25
 /** Maximum number of requests released at once. More could overflow a server's listen queue. */
 const BATCH = 200
-/** Enough for 6,000 waiting requests: ten seconds of a site with 600 requests a second. */
+/** The memory for waiting requests. It holds 6,000: ten seconds of a site with 600 requests a second. */
 const WAITING_BYTES_MAX = 96 * 2 ** 20
 /** Node.js needs 14 KB (measured) for a request and its connection. This is a little more. */
 const OVERHEAD_BYTES = 16_384
@@ -109,7 +109,7 @@ interface HeldRequest {
   readonly client: string
   readonly chunks: Buffer[]
   attempts: number
-  /** When the next attempt to forward it may begin, ms of the clock. */
+  /** The earliest time of the next attempt to forward the request, in ms of the clock. */
   notBeforeMs: number
   /** True if a server took the request and did not answer. The server may have executed it. */
   wasLost: boolean

@@ -100,7 +100,10 @@ export class RunningTotals {
     await this.#ask(session).catch(() => undefined)
   }
 
-  /** Nobody waits for this, because an old worker may hang. Its numbers are in the next sample. */
+  /**
+   * Reads the counters of old workers in the background, because an old worker may hang. Their numbers are
+   * in the next sample.
+   */
   async #readOld(pids: readonly number[]): Promise<void> {
     for (const pid of this.#old.keys()) if (!pids.includes(pid)) this.#old.delete(pid)
     if (this.#isReadingOld) return

@@ -23,11 +23,11 @@ interface SocketOptions {
 
 /** The statistics of 20,000 servers are 5 MB. */
 const REPLY_BYTES_MAX = 16 * 1024 * 1024
-/** Enough for every command, and far below the 15 KiB at which HAProxy 2.6 stops answering. */
+/** The size limit of a command. It is far below the 15 KiB at which HAProxy 2.6 stops answering. */
 const COMMAND_BYTES_MAX = 8_000
 /** The end of each reply in prompt mode. */
 const PROMPT = '\n> '
-/** A little less than the 16 300 bytes that HAProxy takes. */
+/** The size limit of a payload: a little less than the 16 300 bytes that HAProxy takes. */
 const PAYLOAD_BYTES_MAX = 16_200
 /** The master's answer if the worker has ended, or has not loaded its file yet (since 3.1). */
 const NO_WORKER = "Can't find the target PID"

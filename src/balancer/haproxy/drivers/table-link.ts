@@ -21,7 +21,7 @@ const GREETED = '200\n'
 const [CONTROL, RESYNC_REQUEST, RESYNC_FINISHED, RESYNC_PARTIAL] = [0, 0, 1, 2]
 /** The lowest type of a message that has a length and a body. */
 const TYPE_WITH_BODY = 128
-/** A message must fit into HAProxy's buffer, which has 16 KiB by default. */
+/** The size limit of a message. A real one must fit into HAProxy's buffer, which has 16 KiB by default. */
 const MESSAGE_BYTES_MAX = 2 ** 20
 /**
  * HAProxy asks for all entries only in its first seconds, and forgets at a reload which ones it has not

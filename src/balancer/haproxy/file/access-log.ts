@@ -10,7 +10,7 @@ export const BASIC_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp
 export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)] body=%Td grpc=%[var(txn.muster_grpc)]`
 
 export interface AccessLine {
-  /** When the response was complete, in milliseconds since 1970. */
+  /** The time at which the response was complete, in milliseconds since 1970. */
   readonly atMs: number
   readonly client: string
   readonly method: string

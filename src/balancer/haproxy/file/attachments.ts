@@ -21,7 +21,7 @@ interface Certificate {
   readonly fingerprint: string
   /** The digest of the whole file. HAProxy does not show it. */
   readonly digest?: string | undefined
-  /** In ms since 1970. Set only if the certificate was read from its file. */
+  /** The certificate's validity, in ms since 1970. It is set only if the certificate was read from its file. */
   readonly validity?: { readonly startsAtMs: number; readonly endsAtMs: number }
   /** The text for `set ssl cert`. Undefined without a private key, which the command needs. */
   readonly pem: string | undefined
@@ -46,7 +46,7 @@ export type AttachmentCommand =
  * If more entries change, HAProxy is reloaded. That is faster, and changes all entries at once.
  */
 const ENTRIES_CHANGED_MAX = 500
-/** A little less than the 16 300 bytes that HAProxy takes as a payload (bufsize 16 384). */
+/** The size limit of a PEM text: a little less than the 16 300 bytes that HAProxy takes as a payload (bufsize 16 384). */
 const PEM_BYTES_MAX = 16_000
 /** A word of a command: no space, `;`, backslash, line end or `<<`, which begins a payload. */
 const COMMAND_WORD = /^(?!.*<<)[\x21-\x3a\x3c-\x5b\x5d-\x7e]{1,2000}$/

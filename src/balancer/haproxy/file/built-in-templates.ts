@@ -237,7 +237,10 @@ const CHECKS = `
     default-server inter {{checkIntervalMs}}ms fastinter {{checkFastMs}}ms downinter {{checkDownMs}}ms fall {{checkFall}} rise {{checkRise}}{{#if checkPort}} port {{checkPort}}{{/if}}
     default-server observe layer4 error-limit 3 on-error mark-down`
 
-/** A little more than `timeout client`. So HAProxy 3 does not blame the server for a client that stalls. */
+/**
+ * The timeout for an upload. It is a little more than `timeout client`, so HAProxy 3 does not blame the
+ * server for a client that stalls.
+ */
 const UPLOAD_MS = 62_000
 const IS_LARGE = `{ req.hdr_val(content-length) gt ${REPEATABLE_BYTES_MAX} }`
 const HAS_UNKNOWN_LENGTH =

@@ -152,7 +152,7 @@ class Parser {
     return draft
   }
 
-  /** Without `from`, a section inherits from the last `defaults`; `defaults` inherit nothing. */
+  /** Returns what a section inherits. Without `from`, it inherits from the last `defaults`; `defaults` inherit nothing. */
   #inheritedBy(words: readonly string[]): Inherited {
     const [keyword, name = ''] = words.slice(isNameless(words) ? 1 : 2) // after the section's name
     if (keyword === 'from') return this.#defaultsByName.get(name)?.inherited ?? NOTHING_INHERITED
@@ -349,7 +349,7 @@ function isValidAmount(kind: 'weight' | 'maxconn', value: string): boolean {
   return /^\d{1,9}$/.test(value) && (kind === 'maxconn' || Number(value) <= 256)
 }
 
-/** These prefixes change nothing for an IP address. */
+/** Matches the prefixes of an address family. They change nothing for an IP address. */
 const FAMILY = /^(?:ipv[46]|tcp[46]?)@/
 
 /** Reads `10.0.0.1`, `10.0.0.1:+1000` or `fd00::1:`. For HAProxy, the last colon always begins the port. */

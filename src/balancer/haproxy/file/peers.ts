@@ -7,7 +7,7 @@ import type { Structure } from './config-structure.ts'
 
 /** The name of the section, and of the local peer. Over the local peer, old workers teach the new one. */
 export const PEERS = 'muster'
-/** A balancer shares its tables with at most so many others. */
+/** The limit of other balancers with which one balancer shares its tables. */
 export const LINKS_MAX = 15
 
 /** @param number 1 to `LINKS_MAX` */

@@ -10,12 +10,12 @@ export const TABLE_LINES = [
   '    stick-table type ipv6 size 100k expire 1s store conn_cur',
 ]
 
-/** An IPv6 visitor has a whole /64 network. */
+/** The expression that identifies a visitor. An IPv6 visitor has a whole /64 network. */
 const VISITOR = 'src,ipmask(32,64)'
-/** Below this share of `maxconn`, no address is limited, because many users can share one. */
+/** The share of `maxconn` from which addresses are limited. Below it, none is, because many users can share one address. */
 export const NEARLY_FULL = 0.8
 
-/** While HAProxy is nearly full, an address gets no more connections than are still free. */
+/** Returns the lines that limit connections. While HAProxy is nearly full, an address gets no more than are still free. */
 export function limitLines(
   frontend: FrontendSettings,
   config: BalancerConfig,
@@ -90,7 +90,7 @@ const PROXY_HEADERS = [
   'x-(url-)?scheme',
   'front-end-https',
 ].map(pattern => pattern.replaceAll('-', '[-_.]'))
-/** Nobody may pass these on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). The id is set again later. */
+/** The headers that are never passed on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). The id is set again later. */
 const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
 /** Muster looks for the visitor behind this many trusted proxies. */
 const PROXIES_MAX = 3

@@ -45,7 +45,7 @@ export interface ServerTarget {
 export interface Running {
   /** The configuration that the worker has loaded. */
   readonly loaded: Structure
-  /** By `backend/server`. */
+  /** The servers that HAProxy has, by `backend/server`. */
   readonly servers: ReadonlyMap<string, LiveServer>
   /** The content of maps, ACLs and certificates. */
   readonly attachments?: Attachments
@@ -55,7 +55,7 @@ export interface Running {
 
 export interface Wanted {
   readonly config: Structure
-  /** By `backend/server`. */
+  /** The servers that HAProxy should have, by `backend/server`. */
   readonly servers: ReadonlyMap<string, ServerTarget>
   readonly attachments?: Attachments
 }

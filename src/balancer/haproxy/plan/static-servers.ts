@@ -31,7 +31,7 @@ export class StaticServers {
   /** The beginnings of the names that `server-template` lines make. */
   readonly #prefixes = new Set<string>()
   readonly #render: Render
-  /** Such as `web/app-1`. */
+  /** The keys of the servers, such as `web/app-1`. */
   readonly keys = new Set<string>()
   /** Values of `id` that members' servers cannot have. */
   readonly ids = new Set<number>()

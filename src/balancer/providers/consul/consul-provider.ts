@@ -13,14 +13,20 @@ import { ConsulInstance } from './health.ts'
 
 type Wish = NonNullable<From['consul']>
 
-/** A list waits for the question why instances have gone. A usual `shutdown_delay` is longer. */
+/**
+ * The time limit for asking Consul why instances have gone. The new list waits for it; a usual
+ * `shutdown_delay` is longer.
+ */
 const LOOKUP_MS_MAX = 1_500
 const NODES_MAX = 64
 
 export const startConsulProvider: StartProvider<Wish> = (wish, context, scope) =>
   followRegistry(new ConsulRegistry(wish, context), context, scope)
 
-/** No request is `stale`: a server that is cut off would tell an old list, and nobody would be warned. */
+/**
+ * Lists a service of Consul. No request is `stale`: a server that is cut off would tell an old list, and
+ * nobody would be warned.
+ */
 class ConsulRegistry implements Registry {
   readonly provider = 'consul'
   readonly list: string

@@ -16,7 +16,7 @@ import {
 } from '../registrar.ts'
 import { connectToConsul } from './connection.ts'
 
-/** An agent answers from its memory, also without a leader. */
+/** The time limit for an answer. Consul's agent answers from its memory, also without a leader. */
 const ANSWER_MS = 3_000
 /** Consul's minimum. Until then, the entry of a dead host is critical. */
 const DELETE_AFTER = '1m'

@@ -45,7 +45,7 @@ export const ConsulInstance = z
       tags: Service.Tags ?? [],
       node: Node.Node,
       isOfNomad: Service.ID.startsWith('_nomad-task-'),
-      /** Only checks fail that have never passed. Each check begins so, also after a restart of Consul. */
+      /** True if all failing checks have never passed. Each check begins so, also after a restart of Consul. */
       isUnchecked: failing.length > 0 && failing.every(isNew),
     }
   })

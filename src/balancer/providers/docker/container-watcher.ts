@@ -105,7 +105,7 @@ export class ContainerWatcher {
   readonly #host: LabelHost
   readonly #deps: Deps
   readonly #changes: Listeners
-  /** By id and name. To ask again would be one more request for each container. */
+  /** The known containers, by id and name. Without this cache, each container would cost one more request. */
   #known = new Map<string, Known>()
   /** The oldest container is first. */
   #found: readonly FoundContainer[] = []

@@ -42,7 +42,7 @@ export interface FoundContainer extends Known {
   readonly health?: LabeledContainer['health']
   /** Undefined while it runs. */
   readonly standstill: ContainerReason | undefined
-  /** Those that have an address. */
+  /** The container's servers that have an address. */
   readonly servers: readonly ContainerServer[]
 }
 
@@ -57,7 +57,7 @@ export interface ContainerServer extends LabeledServer {
   readonly innerPort?: number | undefined
 }
 
-/** What the agent has found out about a container since it was started. */
+/** The facts that the agent has found out about a container since its start. */
 export interface Run {
   readonly sinceMs: number
   /** The pools whose port has answered. */

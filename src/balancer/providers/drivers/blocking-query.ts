@@ -3,7 +3,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import * as z from 'zod'
 import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
 
-/** An index of lost data holds a request for the whole time. So this is the longest time with an old list. */
+/** The longest wait of a blocking query. An index from before a loss of data waits that long, so a list can be that old. */
 const WAIT = '30s'
 const ANSWER_MS_MAX = 45_000
 

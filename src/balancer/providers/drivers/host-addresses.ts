@@ -5,7 +5,7 @@ import { type Clock, JobQueue } from '../../../base/tools/index.ts'
 /** The system's resolver tells no TTL. */
 const REFRESH_MS = 30_000
 const RETRY_MS = 5_000
-/** A lookup blocks one of Node's four threads, which also read files. */
+/** The limit of concurrent lookups. Each blocks one of Node's four threads, which also read files. */
 const LOOKUPS_MAX = 2
 
 interface Host {

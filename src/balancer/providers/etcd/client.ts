@@ -6,7 +6,7 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { connectionTo, loginTo } from './connection.ts'
 
-/** A quiet watch looks like a dead one. So each watch ends after this time, and a new list shows that etcd lives. */
+/** The lifetime of a watch. A quiet watch looks like a dead one, so a new list shows regularly that etcd lives. */
 const WATCH_MS = 15_000
 
 const int64 = z.string().regex(/^-?\d{1,19}$/)
@@ -32,7 +32,7 @@ export function toPrefix(written: string): string {
   return /[\p{L}\p{N}]$/u.test(written) ? `${written}/` : written
 }
 
-/** Each error has a message for the operator. Calls must not overlap. */
+/** A client of etcd. Each error has a message for the operator. Calls must not overlap. */
 export class EtcdClient {
   readonly #clock: Clock
   readonly #access: RegistryAccess
@@ -167,7 +167,7 @@ export class EtcdClient {
   }
 }
 
-/** No byte of UTF-8 is 255, so the last byte can always be raised. */
+/** Returns the range of all keys with this prefix. No byte of UTF-8 is 255, so the last byte can always be raised. */
 function rangeOf(prefix: string) {
   const end = Buffer.from(prefix)
   end.writeUInt8(end.readUInt8(end.length - 1) + 1, end.length - 1)

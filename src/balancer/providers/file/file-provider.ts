@@ -23,7 +23,7 @@ import { readTargets, type Target, type Targets } from './targets.ts'
 const POLL_MS = 500
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
-/** One look waits this long for new names. The first list is then used without the missing ones. */
+/** The time limit for resolving new host names. The first list is then used without the missing ones. */
 const LOOKUP_MS_MAX = 1_000
 const FIRST_LOOK_MS_MAX = 2_000
 /** To find out who can write a file may start two programs. */

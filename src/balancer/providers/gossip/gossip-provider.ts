@@ -58,7 +58,7 @@ export class GossipProvider implements Provider {
     scope.defer(pings.onChange(report))
   }
 
-  /** Also begins to ping new members. The servers of a reaped member are in one more list. */
+  /** Lists the servers, and begins to ping new members. The servers of a reaped member are in one more list. */
   list(): ServerList {
     const { serf, clock, completeDeploys } = this.#deps
     const all = serf.members()

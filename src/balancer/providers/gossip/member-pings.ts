@@ -16,14 +16,14 @@ import { isContainerAgent } from '../../../cluster/tags/index.ts'
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
-/** One lost packet is no reason for an alert. */
+/** The time without an answer after which an alert is raised. One lost packet is no reason for one. */
 const WARN_AFTER_MS = 3_000
 
 interface PingsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly ping: (member: string, address: Address) => Promise<PingResult>
-  /** Without a ring key, an untrusted peer needs no recording to join. So a ping proves nothing. */
+  /** True if gossip is encrypted. Otherwise an untrusted peer needs no recording to join, so a ping proves nothing. */
   readonly hasRingKey: boolean
 }
 

@@ -10,7 +10,10 @@ import { NomadWorkload } from './nomad-workload.ts'
 
 type Wish = NonNullable<From['nomad']>
 
-/** A list waits for the question why allocations have gone. A usual `shutdown_delay` is longer. */
+/**
+ * The time limit for asking Nomad why allocations have gone. The new list waits for it; a usual
+ * `shutdown_delay` is longer.
+ */
 const LOOKUP_MS_MAX = 1_500
 const JOBS_MAX = 16
 

@@ -5,10 +5,10 @@ import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'
 
-/** A search for the job reads at most so many, and is repeated at most so often. */
+/** The limits of a search for the job: how many jobs it reads, and how often it is repeated. */
 const SEARCHED_JOBS_MAX = 50
 const SEARCH_PAUSE_MS = 30_000
-/** An empty list waits so long for the question whether that is wanted. */
+/** The time limit for asking Nomad whether an empty list is intended. The list waits for it. */
 const LOOKUP_MS_MAX = 1_500
 const ENDED_DEPLOYMENTS = ['successful', 'failed', 'cancelled']
 
@@ -181,7 +181,10 @@ export class NomadWorkload implements Workload {
     )
   }
 
-  /** Without an instance, only the jobs tell which of them has the service. That is so if an agent starts at count 0. */
+  /**
+   * Searches the jobs for the one that has the service. That is needed without an instance, as when an
+   * agent starts at count 0.
+   */
   async #search(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() < this.#nextSearchMs) return
     const jobs = await this.#api.ask({ path: '/v1/jobs', signal }, Jobs, 'list-jobs')

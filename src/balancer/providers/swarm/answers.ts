@@ -30,7 +30,7 @@ export const Task = z.object({
   Status: z.object({
     State: z.string(),
     Err: z.string().optional(),
-    /** Only the ports that are published with `mode=host`. */
+    /** The ports that are published with `mode=host`. Others are not here. */
     PortStatus: z
       .object({
         Ports: listOf(
@@ -42,7 +42,7 @@ export const Task = z.object({
   NetworksAttachments: listOf(
     z.object({
       Network: z.object({ Spec: z.object({ Name: z.string(), Ingress: z.boolean().optional() }) }),
-      /** Such as `10.0.1.5/24`. */
+      /** Addresses with their network, such as `10.0.1.5/24`. */
       Addresses: listOf(z.string()),
     }),
   ),

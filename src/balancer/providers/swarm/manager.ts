@@ -14,7 +14,7 @@ const ROUND_MS = 500
 /** The client gives up long before. */
 const ROUND_MS_MAX = 120_000
 
-/** Each item is checked alone, later. */
+/** A list whose items are checked later, one by one. */
 const Items = z
   .array(z.unknown())
   .nullable()
@@ -23,7 +23,7 @@ const Items = z
 /** Swarm has no service with this name. */
 export class NoServiceError extends Error {}
 
-/** Each message of an error is a part of a sentence for the operator. */
+/** A client of Swarm's manager. The message of each error is a part of a sentence for the operator. */
 export class Manager {
   readonly #clock: Clock
   readonly #env: RegistryAccess['env']
@@ -135,7 +135,7 @@ interface Round {
   readonly serviceIds: Set<string>
   /** The signal of the pool that has started the round. */
   readonly signal: AbortSignal
-  /** By the ID of their service. */
+  /** The tasks, by the ID of their service. */
   readonly tasks: Promise<ReadonlyMap<unknown, unknown[]>>
 }
 

@@ -128,7 +128,10 @@ class ServiceWatch {
     return { entries: [...entries.values(), ...ended], refused, ...(whyEmpty && { whyEmpty }) }
   }
 
-  /** When a node goes down, Swarm gives up its tasks. So a ready node with wanted tasks need not be read again. */
+  /**
+   * Reads the nodes of these tasks. A ready node with wanted tasks is not read again, because Swarm gives
+   * up the tasks of a node that goes down.
+   */
   async #readNodesOf(tasks: readonly Task[]): Promise<void> {
     const isSure = (task: Task) =>
       isWanted(task) && this.#nodes.get(task.NodeID)?.Status.State === 'ready'

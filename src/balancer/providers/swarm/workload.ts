@@ -6,7 +6,10 @@ import type { Manager } from './manager.ts'
 
 /** Swarm refuses an update if the service has changed since it was read. */
 const TRIES_MAX = 3
-/** Each update resets this state. So a new number would let a paused update go on, with its bad version. */
+/**
+ * The states of an update that block scaling. A new number resets the state, so a paused update would go on
+ * with its bad version.
+ */
 const DEPLOYMENTS = new Map([
   ['updating', 'a rolling update'],
   ['paused', 'a paused update'],

@@ -7,7 +7,7 @@ import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import type { ServerList } from '../provider.ts'
 import { chooseServers, type DrainOf, toDocument } from './document.ts'
 
-/** After the first other member, the rest of the ring comes. */
+/** The wait for the rest of the ring, after this node has met its first other member. */
 const SETTLE_MS = 2_000
 /** Maximum wait for the other members, and for the answers to their first pings. */
 const RING_MS_MAX = { withJoinList: 20_000, without: 5_000 }

@@ -189,7 +189,7 @@ export class ZooKeeperClient {
   }
 }
 
-/** If a transaction fails, each of its steps has the type -1 and a code. */
+/** Returns the code of a transaction. If it fails, each of its steps has the type -1 and a code. */
 function codeOfMulti({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {

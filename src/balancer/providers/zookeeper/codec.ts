@@ -27,7 +27,7 @@ function encodeField(field: JuteField): Buffer {
 export class Frames {
   #chunks: Buffer[] = []
   #bytes = 0
-  /** So many bytes are needed for the next step. */
+  /** The number of bytes that the next step needs. */
   #needed = 4
 
   /** @returns the frames that are complete now. @throws WireError */

@@ -8,9 +8,9 @@ import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts
 import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
 
 const SESSION_MS = 15_000
-/** No watch fires for a change of rights. So the list is also read after this time. */
+/** The interval at which the list is read without a watch. No watch fires for a change of rights. */
 const REVIEW_MS = 15_000
-/** So many nodes are read at once. Each can have 1 MiB. */
+/** The number of nodes that are read at once. Each can have 1 MiB. */
 const BATCH_SIZE = 32
 
 export const startZooKeeperProvider: StartProvider<string> = (path, context, scope) =>

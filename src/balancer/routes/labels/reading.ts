@@ -9,7 +9,7 @@ export interface ContainerFacts {
   readonly env: Readonly<Record<string, string>>
   /** The TCP ports that its image or `--expose` names, the lowest first. */
   readonly ports: readonly number[]
-  /** On the host's network, a guessed port can be that of any program, also the balancer's. */
+  /** True on the host's network. There a guessed port can be that of any program, also the balancer's. */
   readonly isOnHostNetwork?: boolean
   /** The setting `docker.exposed_by_default`: labels of Traefik count without `traefik.enable`. */
   readonly isExposedByDefault?: boolean

@@ -27,7 +27,7 @@ const COUNT_EVERY_MS = 400
 const PROBE_EVERY_MS = 1_000
 const CHECK_EVERY_MS = 5_000
 const TABLE_CHECK_EVERY_MS = 1_000
-/** With more connections, HAProxy would need too long to list them. */
+/** The limit of connections whose ages are read. HAProxy would need too long to list more. */
 const AGES_CONNECTIONS_MAX = 2_000
 const TIME_WAIT_MS = 60_000
 

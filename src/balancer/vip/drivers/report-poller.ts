@@ -16,7 +16,10 @@ export type AskForReport = (
 
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
-/** A member without the balancer key must not keep this agent busy. */
+/**
+ * The pause before a balancer is asked again that is unknown or not alive. A member without the balancer
+ * key must not keep this agent busy.
+ */
 const UNTRUSTED_RETRY_MS = 1_000
 const UNTRUSTED_AT_ONCE = 8
 

@@ -248,7 +248,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.wake()
   }
 
-  /** Without `stop` or `handOver`, all stays as it is, for the next agent. */
+  /** Releases this object. Without `stop` or `handOver`, the addresses stay as they are, for the next agent. */
   async [Symbol.asyncDispose](): Promise<void> {
     const isFinal = this.#state === 'stopped' || this.#balancer.isLeaving
     this.#state = 'ended'

@@ -3,7 +3,7 @@ import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
 import { type AgentError, ask, logIn } from './agent.ts'
 
-/** While somebody drags the slider, the agent is asked at most so often. */
+/** The shortest pause between two requests while somebody drags the slider. */
 const ASK_PAUSE_MS = 120
 
 /** Resolves when the page has its key, or knows that it has none. */

@@ -19,7 +19,7 @@ import { AgentError, ask, parse, repeat, request } from './agent.ts'
 const RETRY_MS = 400
 /** The agent sends something at least each two seconds. */
 const SILENCE_MS_MAX = 3_000
-/** After this time, the connection itself may be dead. */
+/** The time without data after which the stream is given up, because the connection itself may be dead. */
 const GIVE_UP_MS = 10_000
 const HIDDEN_POLL_MS = 5_000
 const SECONDS_MAX = 600

@@ -20,7 +20,7 @@ interface Subject {
 }
 
 const HOST_POLL_MS = 3_000
-/** On narrower screens the card covers the page. The same number is in page.css. */
+/** Matches wide screens. On narrower ones, the card covers the page. The same number is in page.css. */
 const WIDE = matchMedia('(min-width: 1201px)')
 const isWide = signal(WIDE.matches)
 WIDE.addEventListener('change', () => (isWide.value = WIDE.matches))

@@ -71,7 +71,7 @@ function Body({ report }: { report: HealthReport }) {
   )
 }
 
-/** One site, or a few of them: the way of their requests. */
+/** Draws the way of the requests, for one site or a few. */
 function mapParts(report: HealthReport) {
   const pool = openSite.value?.pool
   return [

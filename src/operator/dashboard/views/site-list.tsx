@@ -13,9 +13,9 @@ import { Labels } from './lists.tsx'
 import { Mark, shapeOf } from './mark.tsx'
 import { Row, Time, unusualOf, Workers } from './pool.tsx'
 
-/** An open site shows so many servers, and so many kinds of failed requests. */
+/** The number of servers, and of kinds of failed requests, that an open site shows. */
 const SHOWN = { servers: 2, foundServers: 8, failures: 2 }
-/** A search opens the sites that it finds, if they are so few. */
+/** A search opens the sites that it finds, if they are at most this many. */
 const FOUND_OPEN_MAX = 4
 /** A site with more servers has their number, and no dots. */
 const DOTS_MAX = 8

@@ -9,11 +9,11 @@ import { openCard } from './card.tsx'
 import { Mark } from './mark.tsx'
 import { Command, Text } from './text.tsx'
 
-/** More alerts than these are folded, so that the rest of the page stays in sight. */
+/** The number of alerts that are shown. More are folded, so that the rest of the page stays in sight. */
 const ALERTS_SHOWN = 3
-/** A long name must not push the half about users out of sight. */
+/** The length limit for each half of the summary. A long name must not push the half about users out of sight. */
 const HALF_CHARACTERS_MAX = 140
-/** A longer summary gets smaller type, so that it stays on one line. */
+/** The length up to which the summary has large type. A longer one gets smaller type, so that it stays on one line. */
 const LARGE_CHARACTERS_MAX = 60
 
 export function Summary() {

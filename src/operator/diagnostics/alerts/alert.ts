@@ -33,7 +33,7 @@ export interface Alert {
   readonly pools: readonly string[]
   /** Defined for an alert about a server, its member or its service. */
   readonly about?: Case | undefined
-  /** For a pool: the alert that explains its state. */
+  /** The alert that explains the state of a pool. */
   readonly root?: Alert | undefined
 }
 

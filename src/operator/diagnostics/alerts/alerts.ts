@@ -20,7 +20,7 @@ import {
 import type { PoolCase } from './types/pools.ts'
 import type { Code } from './types/table.ts'
 
-/** These states are part of each day: where replicas are scaled, many start, and many members have left. */
+/** The codes that are routine: where replicas are scaled, many start, and many members have left. */
 const ROUTINE: readonly Code[] = ['left', 'stands-by', 'replica-starting', 'pool-degraded']
 
 /** @returns all alerts, or with a search term those about it. Empty if nothing matches the search term */

@@ -35,7 +35,7 @@ export type PoolFacts = HostPoolFacts & { readonly balancer: string }
 
 export type ServerFacts = HostServerFacts & {
   readonly balancer: string
-  /** Only this node's own balancer tells it. */
+  /** The server's source. Only this node's own balancer knows it. */
   readonly source?: Source | undefined
 }
 
@@ -68,7 +68,7 @@ export interface MemberFacts extends MemberReport {
   readonly rival?: { readonly name: string; readonly endpoint: string } | undefined
 }
 
-/** This node's HAProxy. */
+/** The facts about this node's HAProxy. */
 export interface BalancerFacts {
   readonly version: string
   /** The state of HAProxy, such as `ready` or `unreachable`. */

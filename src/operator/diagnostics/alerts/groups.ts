@@ -3,7 +3,7 @@ import type { SharedAlert } from '../../../cluster/api/index.ts'
 import { groupBy, joinNames, say, type Title, type Words } from '../../../base/tools/index.ts'
 import { type Alert, codeOf, sentenceOf, titleFor } from './alert.ts'
 
-/** With more names, a title has only the first one. */
+/** The limit of names in a title. With more, it has only the first one. */
 const NAMES_MAX = 3
 /** The same if the names together are longer. A summary must fit into one line. */
 const NAMES_LENGTH_MAX = 36

@@ -14,7 +14,7 @@ interface Inhibition {
   readonly equal?: 'subject' | 'pool'
 }
 
-/** With one of these, the balancer cannot see its servers. So its alerts about them may not be real. */
+/** The alerts with which the balancer cannot see its servers. Its alerts about them may then not be real. */
 const BLINDING: readonly Code[] = ['haproxy-halted', 'haproxy-down', 'cut-off', 'partition']
 
 const INHIBITIONS: readonly Inhibition[] = [

@@ -11,7 +11,7 @@ export interface RequestCause {
   readonly tookMs: number
 }
 
-/** A setting or a repair helps against these causes. So each is an alert for ten minutes. */
+/** The causes that a setting or a repair can end. Each is an alert for ten minutes. */
 export const LASTING_CAUSES = [
   'request-crashes',
   'request-timed-out',

@@ -101,7 +101,7 @@ function isWorseThanOthers({ server, facts }: Case): boolean {
   return failed - requests * share >= 3 * Math.sqrt(Math.max(0.5, requests * share * (1 - share)))
 }
 
-/** Without this cache, 5,000 failing servers would need 25 million steps. */
+/** A cache of each pool's recent requests. Without it, 5,000 failing servers would need 25 million steps. */
 const RECENT_OF_POOLS = new WeakMap<Facts, Map<string, { requests: number; failed: number }>>()
 
 function recentOfPools(facts: Facts) {
@@ -412,7 +412,7 @@ export const CASE_RULES: readonly Rule<Case>[] = [
   ),
 ]
 
-/** Only the first rule that applies counts. */
+/** The rules for a pool. Only the first one that applies counts. */
 export const POOL_RULES: readonly Rule<PoolCase>[] = [
   ruleFor('pool-asleep', c => c.pool.ready === 0 && c.cause?.level !== 'error' && maySleep(c) && c),
   ruleFor('pool-unused', c => c.pool.ready === 0 && c.facts.unusedPools?.includes(c.name) && c),

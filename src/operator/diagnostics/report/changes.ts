@@ -12,7 +12,7 @@ const HOUR_MS = 3_600_000
 /** Joins with at most this pause between them are one change. */
 const JOIN_PAUSE_MS = 60_000
 
-/** While a fault spreads, its words change. Within this time, the new ones replace the old ones. */
+/** The time within which new words of a fault replace the old ones. The words change while the fault spreads. */
 const SPREAD_MS = 60_000
 const FAULT_LENGTH_MAX = 70
 const FAULTS_MAX = 50
@@ -97,7 +97,10 @@ export class Changes {
     return this.#changeOfStatus(record)
   }
 
-  /** Each fault is listed once until all is well, however often the summary returns to it. */
+  /**
+   * Turns a new status into a change. Each fault is listed once until all is well, however often the
+   * summary returns to it.
+   */
   #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
     const before = this.#fault
     if (status === 'ok') {

@@ -21,7 +21,7 @@ export interface AlertGroup {
   readonly past: string
   readonly detail: string
   readonly sinceMs: number
-  /** One for each subject. A key stays the same while its subject has any error, and never comes again. */
+  /** One key for each subject. A key stays the same while its subject has any error, and is never used again. */
   readonly keys: readonly string[]
 }
 
@@ -42,7 +42,7 @@ export class Firing {
   #alerts: readonly FiringAlert[] = []
   /** The errors that this balancer has found, or has from a host. Other balancers judge their own. */
   #own: readonly FiringAlert[] = []
-  /** By the id of an alert. */
+  /** The start of each alert, by its id. */
   #sinceMs = new Map<string, number>()
 
   /** All errors, the most important first. */

@@ -11,7 +11,10 @@ interface GapsDeps {
   readonly onGap: (gap: Gap) => void
 }
 
-/** A second of the agent takes up to 5 s while HAProxy does not answer. After a longer one, the agent was frozen. */
+/**
+ * The longest normal pause between two passes. One takes up to 5 s while HAProxy does not answer. After a
+ * longer pause, the agent was frozen.
+ */
 const PAUSE_MS_MAX = 8_000
 
 /** Finds the times in which the agent of this balancer did not run: it had ended, or it was frozen. */

@@ -12,7 +12,10 @@ interface Known {
   readonly state: 'asked' | 'answered' | 'silent'
 }
 
-/** An upgrade by `muster handover` changes nothing in the ring, so only a new question shows it. */
+/**
+ * The age at which a version is asked for again. An upgrade by `muster handover` changes nothing in the
+ * ring, so only a new question shows it.
+ */
 const AGE_MS = { min: 10_000, perMember: 200 }
 const WAIT_MS = 1_500
 const QUESTIONS_AT_ONCE = 8

@@ -96,7 +96,7 @@ export class ImpactTracker {
   #sleepingPools: readonly string[] = []
   /** Pools that sleep, or have just woken. A wait is counted up to a second after its end. */
   #excusedPools = new Set<string>()
-  /** By pool: the seconds that requests have waited for its first replica. They count if its start then goes wrong. */
+  /** The seconds that requests have waited for the first replica of each pool. They count if its start then goes wrong. */
   readonly #excusedSeconds = new Map<string, number>()
   /** The last fault with a known cause that users have not noticed. */
   #unnoticed: { readonly result: BalancerImpact; readonly untilMs: number } | undefined
@@ -395,7 +395,7 @@ function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | unde
   return failed > 0 ? 'failing' : undefined
 }
 
-/** Beside a backup server, "has no server" would look false. */
+/** Says that all servers of a pool are down. Beside a backup server, "has no server" would look false. */
 function allDownText({ code, alerts }: AlertGroup): string | undefined {
   const [{ name, fields, root }] = alerts
   if (code !== 'pool-empty' || alerts.length > 1 || root?.level !== 'error') return undefined

@@ -16,7 +16,7 @@ export interface ImpactTally {
   readonly downSeconds: number
   /** The requests that a backup server has got. */
   readonly backupCount: number
-  /** Also true for impacts that cannot be counted, such as an expired certificate. */
+  /** True if users were affected, also in a way that cannot be counted, such as by an expired certificate. */
   readonly didUsersNotice: boolean
 }
 

@@ -52,13 +52,13 @@ interface NotifierDeps {
 const FOR_MS = WINDOW_MS + 1_000
 /** A server that keeps crashing is up for a moment each time. A pause of up to this time does not end an error. */
 const DIP_MS_MAX = 3_000
-/** On a quiet site, requests fail far apart. Until one is answered, a pause of up to this time ends nothing. */
+/** The longest pause that ends no error while no request was answered. On a quiet site, requests fail far apart. */
 const ANSWER_WAIT_MS = 60_000
 /** A message waits this long for more changes. */
 const GROUP_WAIT_MS = 1_000
 /** Each balancer waits this much longer than the one before it. That one's command and its news must fit into it. */
 const PEER_WAIT_MS = 5_000
-/** A command that fails runs again, because the network may have been the cause. */
+/** The pauses before a failed command runs again. The network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
 const NAMED_MAX = 10
 /** The actor in the event log. */

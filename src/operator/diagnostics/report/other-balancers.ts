@@ -18,13 +18,16 @@ interface Deps {
 export type DatedBalancerView = NamedImpact &
   Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
 
-/** A request can get lost. So it is repeated, and a view counts only for some time. The status decides both. */
+/**
+ * The interval of questions, for each status. A request can get lost, so it is repeated, and a view counts
+ * only for some intervals.
+ */
 const REPEAT_MS = { ok: 60_000, degraded: 10_000, outage: 2_000, unknown: 0 }
 /** A view counts for this many repeats. */
 const VALID_REPEATS = 4
 /** A balancer is not heard after this many questions without an answer. */
 const MISSES_MIN = 2
-/** Up to this many questions follow each other at once. */
+/** The limit of questions that follow each other without a pause. */
 const RETRIES_MAX = 5
 /** The pause between two questions while the rates of the other balancers are needed. */
 const WATCHED_MS = 2_000

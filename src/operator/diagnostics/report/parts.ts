@@ -285,7 +285,10 @@ export function sharedAddressesFor(
   })
 }
 
-/** While its engine does not answer, the provider of containers still lists the last ones. Only an alert tells that. */
+/**
+ * Returns the reports of a pool's providers. While the engine does not answer, the last containers are
+ * still listed, and only an alert tells that.
+ */
 export function providersFor(
   providers: readonly ReportProvider[],
   raised: readonly RaisedAlert[],

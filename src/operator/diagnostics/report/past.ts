@@ -15,7 +15,7 @@ import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
 /** Limits for the memory, together about 15 MB. Older times come from the event log. */
 const SUMMARIES_MAX = 7_200
 const ROWS_MAX = 40_000
-/** A record for each failed request would push all others out of the event log. */
+/** The shortest pause between two records. One for each failed request would push all others out of the event log. */
 const RECORD_PAUSE_MS = 60_000
 /** After this time, even a fault without a known cause goes into the event log. */
 const NOTABLE_MS = 10_000

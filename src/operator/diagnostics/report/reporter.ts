@@ -77,7 +77,10 @@ const PASS_PAUSE_MS = 50
 const HUGE_PASS_PAUSE_MS = 200
 /** Up to this many servers are reported each second. Larger rings are reported less often. */
 const SERVERS_PER_SECOND = 40
-/** A pass over 5,000 servers reads 4 MB, and delays changes. So from 1,000 servers, the time grows again. */
+/**
+ * The highest number of servers that are reported in a second. A pass over 5,000 servers reads 4 MB, and
+ * delays changes.
+ */
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no error, no job and no change. */
 const QUIET_PASS_SECONDS = 10

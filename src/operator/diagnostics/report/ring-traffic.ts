@@ -75,11 +75,11 @@ const OwnTraffic = z.object({
 })
 type OwnTraffic = z.output<typeof OwnTraffic>
 
-/** Nobody waits longer for another balancer. Its answer may still come. */
+/** The longest wait for another balancer. Its answer may still come. */
 const WAIT_MS = 700
-/** One late answer does not make a balancer missing. */
+/** The time for which an answer counts. So one late answer does not make a balancer missing. */
 const ANSWER_VALID_MS = 3_500
-/** Only every tenth second is kept for a look back, and at most so many characters of them. */
+/** The limits of the look back: every tenth second is kept, up to a total number of characters. */
 const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
 
 /**

@@ -24,7 +24,10 @@ export const ALL_IS_WELL = 'All is well.'
 export const NO_TROUBLE = 'No trouble is known.'
 /** Two balancers count the same moment up to this much apart. */
 const APART_MS = 3_000
-/** A shorter gap, such as that of `muster handover`, is named only where it makes a count incomplete. */
+/**
+ * The shortest gap that is always named. A shorter one, such as that of `muster handover`, is named only
+ * where it makes a count incomplete.
+ */
 const NOTABLE_GAP_MS = 5_000
 
 /** The sentence about users while no request shows an impact. */

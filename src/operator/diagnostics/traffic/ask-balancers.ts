@@ -22,7 +22,7 @@ export interface AskDeps {
 
 /** Any member can say that it is a balancer. */
 const BALANCERS_MAX = 16
-/** A person waits for the answers. */
+/** The time limit for an answer. It is short, because a person waits. */
 export const ANSWER_MS_MAX = 3_000
 
 /** Lists the other balancers. Those with an `absence` cannot be asked. */

@@ -19,12 +19,15 @@ export interface AllMetrics {
   readonly query: MetricQuery
   /** The time of the question, by this node's clock. */
   readonly untilMs: number
-  /** By the name of the balancer. */
+  /** The answer of each balancer, by its name. */
   readonly answers: ReadonlyMap<string, OwnMetrics>
   readonly missing: readonly MissingBalancer[]
 }
 
-/** A sample belongs to the step in which it ends. So a complete step can lack one or two of them. */
+/**
+ * The shortest missing time that is a gap. A sample belongs to the step in which it ends, so a complete
+ * step can lack one or two samples.
+ */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
 

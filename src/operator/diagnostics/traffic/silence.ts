@@ -5,7 +5,7 @@ const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
 /** Real visitors come for this long, and from this many addresses in a minute. A load test or a scanner does not. */
 const VISITORS = { msMin: 15 * 60_000, addressesMin: 10 }
 const SILENT_SECONDS = 5
-/** After an hour, a silence is the site's normal state. */
+/** The time after which a silence counts as the site's normal state. */
 const SILENCE_MS_MAX = 3_600_000
 
 /** Traffic that has ended at once. `rate`: requests a second before that. */

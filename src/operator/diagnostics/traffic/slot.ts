@@ -37,7 +37,7 @@ export interface Slot {
   readonly pools: Map<string, Tally>
 }
 
-/** No pool can have this name. */
+/** The name that stands for all pools together. No pool can have it. */
 export const ALL = ''
 export const POOLS_MAX = 2_000
 /** The kinds of failures, and the slow paths, of a pool in memory. */

@@ -27,9 +27,9 @@ export const STEPS = {
   '7d': { rangeMs: 168 * HOUR_MS, stepMs: 30 * MINUTE_MS, shortStepMs: 6 * HOUR_MS },
 } as const satisfies Record<Range, object>
 
-/** Each has its own files. The first has the finest steps. */
+/** The ranges that are saved, each in its own files. The first has the finest steps. */
 const KEPT_RANGES = ['1h', '24h', '7d'] as const
-/** Enough for about 150 busy pools. With more, the oldest metrics go early. There are six files. */
+/** The size limit of each of the six files: enough for about 150 busy pools. With more, the oldest metrics go early. */
 const FILE_BYTES_MAX = 8 * 2 ** 20
 const SLOTS_MAX = 400
 
@@ -63,7 +63,7 @@ export interface MetricQuery {
   readonly range: Range
   /** Default: all. */
   readonly pool?: string | undefined
-  /** Also asks for the short series of each pool. */
+  /** True to get the short series of each pool, too. */
   readonly each?: boolean | undefined
 }
 

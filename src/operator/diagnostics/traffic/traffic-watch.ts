@@ -35,7 +35,7 @@ const SHARE_SAMPLES = 3
 const UNREAD_MIN = 10
 /** A good answer is evidence for this long. */
 const ANSWER_VALID_MS = 60_000
-/** A pool stalls if so many requests have come since its last answer, and the first one is so old. */
+/** A pool stalls if `requestsMin` requests have come since its last answer, and the first one is `msMin` old. */
 const STALL = { requestsMin: 3, msMin: 3_000 }
 
 export type Evidence = (typeof EVIDENCE)[number]
@@ -61,9 +61,9 @@ export class TrafficWatch {
   /** Requests a second, in the last minute. */
   #rates: readonly number[] = []
   #answeredAtMs = Number.NEGATIVE_INFINITY
-  /** By pool: the time of a failed request after which none was answered. */
+  /** The time of each pool's last failed request, if none was answered after it. */
   readonly #failedAtMs = new Map<string, number>()
-  /** By pool: the requests since its last answer, and the time of the first one. */
+  /** The requests since each pool's last answer, and the time of the first one. */
   readonly #open = new Map<string, { readonly requests: number; readonly sinceMs: number }>()
   readonly #causes = new RequestCauses()
   #visitors: NotableVisitors = { full: undefined, proxies: [], addressCount: 0 }
@@ -184,7 +184,10 @@ export class TrafficWatch {
     return this.#samples.flatMap(({ pools }) => pools.get(pool) ?? [])
   }
 
-  /** Each pool has its own share. Otherwise a large pool would hide the end of a small one. */
+  /**
+   * Tells whether a large share of a pool's requests fails. Each pool has its own share, so a large pool
+   * cannot hide a small one.
+   */
   #failsOften(pool: string): boolean {
     const samples = this.#samplesOf(pool)
     const earlyEnds = this.#samples.flatMap(sample => sample.earlyEnds.filter(end => end.pool === pool))

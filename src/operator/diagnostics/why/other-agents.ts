@@ -14,11 +14,11 @@ interface OtherAgentsDeps {
 
 /** The time limit is short, because a person may wait. */
 const TIMEOUT_MS = 2_000
-/** So many agents are asked in one round. */
+/** The number of agents that are asked in one round. */
 const ASKED_MAX = 16
 /** Agents that are well are asked in turn: each after 5 s, but together at most two a second. */
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
-/** A member that has never answered may be a plain Serf agent. */
+/** The pauses for a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 
 interface Known {

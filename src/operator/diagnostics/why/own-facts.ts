@@ -10,11 +10,11 @@ import type { Sources } from './sources.ts'
 
 /** The time limit for the probes that an agent makes before it answers. */
 const PROBE_MS = 600
-/** Only so many answers probe at the same time. */
+/** The limit of answers that probe servers at the same time. */
 const PROBING_MAX = 4
 /** The limits of the schema `HostFacts`. */
 const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
-/** An agent tells at most so many errors to another one. */
+/** The limit of errors that an agent tells to another one. */
 export const SHARED_ALERTS_MAX = 100
 
 export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {

@@ -27,9 +27,12 @@ interface Deps {
 type ToldStatus = HostFacts['sinks'][number]
 type HostSink = ToldStatus & { readonly host: string; readonly target?: string }
 
-/** A sink that restarts is no alarm. */
+/** The time for which a sink must fail before it has an alert. A restart of the sink is shorter. */
 const FAILING_MS_MIN = 30_000
-/** A sink that has never taken a line probably has a wrong setting, and somebody waits to hear that. */
+/**
+ * The same time for a sink that has never taken a line. It probably has a wrong setting, and somebody waits
+ * to hear that.
+ */
 const FIRST_FAILING_MS_MIN = 3_000
 const BEHIND_MS_MIN = 60_000
 /** Lost and rejected lines are an alert for this long. Their counts stay in `status`. */

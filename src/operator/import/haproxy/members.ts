@@ -44,7 +44,7 @@ interface Server {
   /** Empty, a number, an offset such as `+1000`, or a variable. Undefined if the address may bring it. */
   readonly port: string | undefined
   readonly own: readonly Option[]
-  /** With the options of `default-server` lines, which come first. */
+  /** All options of the server. Those of `default-server` lines come first. */
   readonly all: readonly Option[]
 }
 
@@ -249,7 +249,10 @@ function ownOption(
   return server !== undefined && group.some(isOther) ? `track ${name}/{{server}}` : 'check'
 }
 
-/** One active server with backups is often a database, which must not get a second writer. */
+/**
+ * Tells whether members join as backups. One active server with backups is often a database, which must not
+ * get a second writer.
+ */
 function areMembersBackups({ servers }: Backend): boolean {
   const active = servers.filter(isActive)
   const isOne = active.length <= 1 && active.every(({ line }) => line.words[0] === 'server')

@@ -1,7 +1,7 @@
 /** Keywords of old versions, which HAProxy 2.6 or a later one refuses. */
 import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
 
-/** These have a new spelling with the same meaning. */
+/** The keywords that have a new spelling with the same meaning. */
 const RENAMED: Readonly<Record<string, string>> = {
   contimeout: 'timeout connect',
   clitimeout: 'timeout client',
@@ -14,7 +14,7 @@ const RENAMED: Readonly<Record<string, string>> = {
   'option forceclose': 'option httpclose',
 }
 
-/** These have no effect on requests any more. */
+/** The keywords that have no effect on requests any more. */
 const NEEDLESS = ['nbproc 1', 'debug', 'tune.chksize', 'option http-use-htx', 'no option http-use-htx']
 
 /**
@@ -84,7 +84,7 @@ function filledIn(form: string, line: CfgLine): string {
   ].join(' ')
 }
 
-/** Until HAProxy 1.5, `listen web :80` had the meaning of a `bind` line. */
+/** Finds an address in the head of a section. Until HAProxy 1.5, `listen web :80` had the meaning of a `bind` line. */
 function addressInHead(line: CfgLine): Remark | undefined {
   const [kind = '', name, address = '', ...rest] = line.spans
   if (!/^(?:listen|frontend)$/.test(kind) || !address.includes(':') || rest.length > 0) return undefined

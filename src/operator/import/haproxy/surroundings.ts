@@ -134,7 +134,7 @@ function variablesIn({ spans, words }: CfgLine): string[] {
   return [...expanded, ...inAddress, ...asked].flatMap(([, name]) => name ?? []).concat(preset)
 }
 
-/** Each matches the path of a file that HAProxy reads. `base`: the keyword that gives it a folder. */
+/** The patterns for the paths of files that HAProxy reads. `base` is the keyword that gives such a path a folder. */
 const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
   {
     pattern: /(?:^errorfile \d+|^lua-load(?:-per-thread)?|^lua-prepend-path|^ssl-dh-param-file) (\S+)/g,

@@ -109,7 +109,7 @@ export function escapeBraces(text: string): string {
   )
 }
 
-/** Otherwise clients with an idle connection can lose a request when HAProxy is reloaded. */
+/** Keeps idle connections open during a reload. Otherwise their clients can lose a request. */
 function keepIdleConnections(section: CfgSection): Remark[] {
   const { kind, head, lines } = section
   const option = ['option', 'idle-close-on-response'] as const

@@ -1,4 +1,4 @@
-/** What the readers of systemd units, supervisord.conf and Procfiles have in common. */
+/** The code that the readers of systemd units, supervisord.conf and Procfiles share. */
 import { basename, dirname } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
 import { SIGNALS } from '../../../host/supervisor/schema.ts'

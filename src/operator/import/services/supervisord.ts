@@ -97,7 +97,7 @@ interface Reading {
   readonly last: (section: string, key: string) => FileLine | undefined
 }
 
-/** What programs inherit from `[supervisord]`. */
+/** The settings that programs inherit from `[supervisord]`. */
 interface Inherited {
   readonly user: string | undefined
   readonly cwd: string | undefined

@@ -112,7 +112,10 @@ function partsOf(name: string): Pick<UnitFile, 'prefix' | 'instance'> {
   return { prefix, instance }
 }
 
-/** For `a-b@c.service`, these are itself, `a-b@.service` and `a-.service`. */
+/**
+ * Returns the names whose drop-ins apply to a unit. For `a-b@c.service`, these are itself, `a-b@.service`
+ * and `a-.service`.
+ */
 function dropInNames(prefix: string, instance: string | undefined): string[] {
   const own = instance === undefined ? [prefix] : [`${prefix}@${instance}`, `${prefix}@`]
   const beginnings = [...prefix.matchAll(/-/g)].map(({ index }) => prefix.slice(0, index + 1))

@@ -42,7 +42,7 @@ interface Waiting {
   readonly reject: (failure: Error) => void
 }
 
-/** Each error has a message for the operator, and ends the session. */
+/** A session with ZooKeeper. Each error has a message for the operator, and ends the session. */
 export class Session {
   id = 0n
   readonly #options: SessionOptions
@@ -118,7 +118,7 @@ export class Session {
     this.abandon()
   }
 
-  /** Only closes the connection. The ephemeral nodes stay until the session expires. */
+  /** Closes the connection, but not the session. The ephemeral nodes stay until the session expires. */
   abandon(): void {
     this.#end('is no longer used')
   }

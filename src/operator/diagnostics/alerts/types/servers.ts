@@ -215,7 +215,7 @@ function wasDrained(about: CaseWith<'drain'>): string {
   return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
 }
 
-/** Only the balancer itself has the detection. Other nodes know the server's reason. */
+/** Explains an outlier. Only the balancer itself has the details of the detection; other nodes know the server's reason. */
 function outlierSentence(about: ServerCase): string {
   const { detection, server, service } = about
   const fault =
