@@ -52,7 +52,7 @@ type Situation = readonly [code: Code, level: Level, changes: Otherwise, named: 
 
 const SITUATIONS: readonly Situation[] = [
   // traffic
-  ['serving', 'ok', {}, ['takes traffic', 'announced ready', 'its checks pass', '14 requests']],
+  ['serving', 'ok', {}, ['takes traffic', 'announced ready', 'its last check passed', '14 requests']],
   [
     'drained',
     'intended',

@@ -132,6 +132,13 @@ test('"All is well" needs an answered request, and an idle site raises no alarm'
   expect(after(1, { requests: 0, servers: { 'web-2': HANGS } })).not.toContain('not affected')
 })
 
+test('a short wait does not stand for a long failure', () => {
+  const { after } = balancer()
+  after(30, { failed: 100, hangs: true })
+  after(1, { requests: 0, waiting: 1, servers: ALL_DOWN })
+  expect(after(20)).toMatch(/^ok: 3,000 requests failed in 30 s/)
+})
+
 test('the wait for a first replica is no outage, but all of it counts if the start takes too long', () => {
   const { after } = balancer()
   const waking = { requests: 0, waiting: 1, isAsleep: true }

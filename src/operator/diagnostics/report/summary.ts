@@ -173,7 +173,8 @@ function tallyText(sum: Sum, isLong: boolean): string {
   const parts = [
     downSeconds > 0 &&
       say`No request got through${ifKnown` ${sum.through}`} for ${seconds(downSeconds)}`,
-    waitedSeconds > 0 && `Users waited for ${seconds(waitedSeconds)}`,
+    // A wait for a server can be the short end of a long failure.
+    waitedSeconds > failedSeconds / 2 && `Users waited for ${seconds(waitedSeconds)}`,
     backupCount > 0 &&
       say`The backup server ${backup} got ${sum.uncounted === '' ? '' : 'at least '}${formatCount(backupCount, 'request')}`,
   ]

@@ -126,7 +126,9 @@ export class TrafficWatch {
       if (failed === 0 && !hasWaited && backup === undefined) return []
       const last = samples.slice(-SHARE_SAMPLES)
       const failing = last.slice(last.findLastIndex(sample => sample.failed === 0) + 1)
-      const failedShare = sumOf(failing, 'failed') / Math.max(1, sumOf(failing, 'requests'))
+      // After a surge, more old requests are given up than new ones come.
+      const ended = sumOf(failing, 'answers') + sumOf(failing, 'abandoned')
+      const failedShare = sumOf(failing, 'failed') / Math.max(1, sumOf(failing, 'requests'), ended)
       return { pool, failed, failsOften: this.#failsOften(pool), failedShare, hasWaited, backup }
     })
   }

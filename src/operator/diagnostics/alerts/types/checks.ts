@@ -40,7 +40,10 @@ export const CHECK_ALERTS = typesOf<ServerCase>('server')({
       checkFailureOf(about) === 'status'
         ? say`The health check of ${about.name} answered ${answer(about)}${ifKnown`: ${quoteLine(about.server.probe?.body)}`}`
         : undefined,
-    advice: about => ['Repair the application, or correct its health check.', whyCommand(about)],
+    advice: about => [
+      'Repair or restart the application, or correct its health check.',
+      whyCommand(about),
+    ],
   },
   'refused-connection': {
     level: 'error',

@@ -35,7 +35,8 @@ const OF_SERVERS = typesOf<ServerCase>('server')({
     level: 'ok',
     sentence: about => {
       const { reason, status, check, traffic } = about.server
-      const inHaproxy = status === 'UP' && /OKC?$/.test(check?.status ?? '') ? ', its checks pass' : ''
+      const inHaproxy =
+        status === 'UP' && /OKC?$/.test(check?.status ?? '') ? ', its last check passed' : ''
       const rate = ifKnown`, ${count(traffic?.perSecond, 'request')} per second`
       return say`${nameAndTraffic(about)}: ${reason}${inHaproxy}${rate}${ifKnown`, last request ${age(traffic?.quietMs)} ago`}`
     },
