@@ -123,7 +123,7 @@ test.concurrent('an agent without a ring key warns if other hosts can reach it',
   const agent = tier.muster('open', 1, { cluster: { bind: '0.0.0.0:0', advertise: tier.ip(1) } })
   await untilAlert(agent, 'has no ring key')
   expect(agent.process.output).toContain('has no ring key')
-  expect((await apiRequest(agent.socket, 'GET /v1/why')).also).toMatchObject([{ code: 'no-ring-key' }])
+  expect((await apiRequest(agent.socket, 'GET /v1/why')).answer.code).toBe('no-ring-key')
   await expect(tier.ask(agent, 'doctor')).rejects.toThrow()
 })
 

@@ -138,7 +138,7 @@ test('every module has its place in a layer', () => {
 
 test('docs/architecture.md lists the modules in their order', () => {
   const page = readFileSync(join(root, 'docs/architecture.md'), 'utf8')
-  const listed = [...page.matchAll(/^\| `(\w+(?:\/\w+)?)` \|/gm)].map(([, name = '']) => name)
+  const listed = [...page.matchAll(/^\| `([\w-]+(?:\/[\w-]+)?)` \|/gm)].map(([, name = '']) => name)
   expect(listed).toEqual(MODULES)
 })
 

@@ -5,13 +5,16 @@ import type { ApiRoute } from './route.ts'
 
 const ERROR_CHARACTERS_MAX = 1_000
 
+/** Loads the schemas of all answers. They are large, so an agent starts without them. */
+export const loadAnswerSchemas = () => import('./answers/index.ts')
+
 /**
  * Returns the data in the answer of another agent, without the fields that the route's schema lacks.
  * @throws InvalidAnswerError, or the error that the other agent has sent, as one line
  */
 export async function checkAnswer(route: ApiRoute, answer: RawAnswer, node: string): Promise<unknown> {
   if (answer.status !== 200) throw errorIn(answer, node)
-  const schema: z.ZodType = (await import('./answers/index.ts'))[route.answer]
+  const schema: z.ZodType = (await loadAnswerSchemas())[route.answer]
   // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the answer's memory.
   if (!z.validate(schema, answer.body)) throw new InvalidAnswerError(node, 'its content is wrong')
   return schema.parse(answer.body)

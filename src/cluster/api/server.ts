@@ -2,9 +2,8 @@
  * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
  * rights and requests by the table in `routes.ts`, and call the agent's handlers. This file loads zod.
  */
-export { checkAnswer } from './check-answer.ts'
+export { checkAnswer, loadAnswerSchemas } from './check-answer.ts'
 export { StateEntry as StateEntrySchema } from './answers/state.ts'
-export { HostFacts as HostFactsSchema } from './answers/facts.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {

@@ -1,6 +1,6 @@
 /** Answers `GET /v1/facts`, with which another agent asks for the facts of this host. */
 import type { Handlers, SharedAlert } from '../../../cluster/api/index.ts'
-import { HostFactsSchema } from '../../../cluster/api/server.ts'
+import { loadAnswerSchemas } from '../../../cluster/api/server.ts'
 import { fromRaised } from '../alerts/alert.ts'
 import { isWell } from '../alerts/facts.ts'
 import { toShared } from '../alerts/groups.ts'
@@ -30,7 +30,7 @@ export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
       },
     )
     // Parsing drops the fields that only this agent needs.
-    return HostFactsSchema.parse({
+    return (await loadAnswerSchemas()).HostFacts.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
         ...service,
         lines: undefined,
