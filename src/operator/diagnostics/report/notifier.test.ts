@@ -3,13 +3,17 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../../lab/simulator/index.ts'
-import type { SharedAlert, Status } from '../../../cluster/api/index.ts'
+import type { Status } from '../../../cluster/api/index.ts'
 import { silentLog } from '../../../base/tools/index.ts'
+import type { ReportedAlert } from '../alerts/facts.ts'
 import { type Notified, Notifier } from './notifier.ts'
 
 interface Second {
   readonly alerts?: readonly string[]
   readonly inhibited?: readonly string[]
+  /** The balancers that have these alerts. Default: `lb-1`. */
+  readonly nodes?: readonly string[]
+  readonly unheard?: readonly string[]
   readonly status?: Status
   readonly hasFailedLast?: boolean
   /** True if the balancers do not hear each other. */
@@ -23,8 +27,9 @@ interface Message {
   readonly resolved: readonly { readonly id: string }[]
 }
 
-const alertFor = (id: string, isInhibited: boolean): SharedAlert => ({
+const alertFor = (id: string, isInhibited: boolean, node: string): ReportedAlert => ({
   id,
+  node,
   code: 'crashed',
   subject: id,
   title: `${id} crashes`,
@@ -64,16 +69,18 @@ function ring() {
     second: Second = {},
   ) => {
     const { alerts = [], inhibited = [], hasFailedLast = false, isSplit = false } = second
+    const { nodes = ['lb-1'], unheard = [] } = second
     const status = second.status ?? (alerts.length === 0 ? 'ok' : 'degraded')
     for (let i = 0; i < seconds; i++) {
       clock.advance(1_000)
       for (const [position, notifier] of notifiers.entries())
         await notifier?.update({
           summary: { status, title: 'A title.', impact: '', detail: '' },
-          alerts: [
-            ...alerts.map(id => alertFor(id, false)),
-            ...inhibited.map(id => alertFor(id, true)),
-          ],
+          alerts: nodes.flatMap(node => [
+            ...alerts.map(id => alertFor(id, false, node)),
+            ...inhibited.map(id => alertFor(id, true, node)),
+          ]),
+          unheard,
           hasFailedLast,
           position: isSplit ? 0 : position,
           notified: isSplit ? [] : notifiers.flatMap(other => other?.notified ?? []),
@@ -147,6 +154,24 @@ test('of two balancers the first one sends, and the second one takes over when t
   await stay([undefined, second], 30, { alerts: ['web-2'] })
   await stay([await start('lb-1'), second], 30, { alerts: ['web-2'] })
   expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-2 degraded +web-2 -web-1'])
+})
+
+test('the alert of a dead balancer does not end before that balancer is back', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['disk'], nodes: ['lb-2'] })
+  await stay(all, 60, { alerts: ['lb-2'], unheard: ['lb-2'] })
+  await stay(all, 14)
+  expect(messages()).toEqual(['lb-1 degraded +disk', 'lb-1 degraded +lb-2', 'lb-1 ok -disk -lb-2'])
+})
+
+test('a balancer tells the end of an alert that it has shared with a dead balancer', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-1'], nodes: ['lb-1', 'lb-2'] })
+  await stay(all, 3, { alerts: ['web-1'], nodes: ['lb-2'] })
+  await stay(all, 14, { unheard: ['lb-2'] })
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
 })
 
 test('balancers that do not hear each other both send', async () => {

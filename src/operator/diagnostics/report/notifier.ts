@@ -9,6 +9,7 @@ import {
   backoffMs,
   type Clock,
   count,
+  groupBy,
   ifKnown,
   type Log,
   runHook,
@@ -16,6 +17,7 @@ import {
   type StateFile,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
+import type { ReportedAlert } from '../alerts/facts.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 
 /** The alerts that were firing at the last message in the ring. */
@@ -28,8 +30,10 @@ export interface Notified {
 /** The state of the ring in one second. */
 export interface NotifierInput {
   readonly summary: Summary
-  /** The errors of all balancers. */
-  readonly alerts: readonly SharedAlert[]
+  /** The errors of all balancers, each with the balancer that has it. */
+  readonly alerts: readonly ReportedAlert[]
+  /** The balancers that have failed, or do not answer. */
+  readonly unheard: readonly string[]
   /** True if no request was answered since the last one that failed. */
   readonly hasFailedLast: boolean
   /** The number of balancers with `notify` whose names come before this one. */
@@ -74,6 +78,8 @@ export const NOTIFIED = z.object({
 /** An alert that was seen lately. `totalMs` is the time without its pauses. */
 interface Seen {
   readonly alert: SharedAlert
+  /** The balancers that have had the alert. Only they can tell its end. */
+  readonly nodes: ReadonlySet<string>
   readonly totalMs: number
   readonly lastMs: number
 }
@@ -144,7 +150,7 @@ export class Notifier {
     this.#stopped.abort()
   }
 
-  #see({ summary, alerts, hasFailedLast }: NotifierInput, nowMs: number): void {
+  #see({ summary, alerts, unheard, hasFailedLast }: NotifierInput, nowMs: number): void {
     const outage = {
       id: OUTAGE,
       code: 'outage',
@@ -159,15 +165,20 @@ export class Notifier {
     const present = new Map(
       [...all, ...(summary.status === 'outage' ? [outage] : [])].map(alert => [alert.id, alert]),
     )
+    const byId = groupBy(alerts, ({ id }) => id)
     for (const [id, alert] of present) {
-      const { totalMs = 0, lastMs = nowMs } = this.#seen.get(id) ?? {}
+      const { totalMs = 0, lastMs = nowMs, nodes: before = [] } = this.#seen.get(id) ?? {}
+      const nodes = new Set([...before, ...(byId.get(id) ?? []).map(({ node }) => node)])
       const stepMs = nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
-      this.#seen.set(id, { alert, totalMs: totalMs + stepMs, lastMs: nowMs })
+      this.#seen.set(id, { alert, nodes, totalMs: totalMs + stepMs, lastMs: nowMs })
     }
     const isSent = (id: string) => this.#notified?.alerts.some(alert => alert.id === id)
-    for (const [id, { lastMs }] of this.#seen)
-      if (!isSent(id) && nowMs - lastMs > (hasFailedLast ? ANSWER_WAIT_MS : DIP_MS_MAX))
+    for (const [id, seen] of this.#seen) {
+      const isEndUnknown = isAlert(seen.alert) && [...seen.nodes].every(node => unheard.includes(node))
+      if (isSent(id) && isEndUnknown) this.#seen.set(id, { ...seen, lastMs: nowMs })
+      if (!isSent(id) && nowMs - seen.lastMs > (hasFailedLast ? ANSWER_WAIT_MS : DIP_MS_MAX))
         this.#seen.delete(id)
+    }
   }
 
   /** A message that only comes back from another balancer looks a little newer each time. */

@@ -107,6 +107,8 @@ export class Reporter {
   #alerts: readonly Alert[] = []
   /** The errors of this balancer, as the others get them. */
   #shared: readonly SharedAlert[] = []
+  /** The balancers that had failed or did not answer in the last pass. */
+  #unheard: readonly string[] = []
   readonly #listeners: Listeners<ReportEvent>
   #own: BalancerImpact = NO_IMPACT
   #moment: ReportMoment | undefined
@@ -241,9 +243,7 @@ export class Reporter {
 
   /** Returns the errors of the other balancers. */
   reported(): ReportedAlert[] {
-    return this.#others
-      .views()
-      .flatMap(({ balancer: node, alerts }) => alerts.map(alert => ({ ...alert, node })))
+    return this.#others.views().flatMap(reportedBy)
   }
 
   /** Returns the alerts of the last pass that `muster status` shows. */
@@ -324,7 +324,8 @@ export class Reporter {
     const all = [own, ...others]
     void this.#notifier.update({
       summary: this.#now().report.summary,
-      alerts: all.flatMap(({ alerts }) => alerts),
+      alerts: all.flatMap(reportedBy),
+      unheard: this.#unheard,
       hasFailedLast: all.some(({ hasFailedLast }) => hasFailedLast),
       position: others.filter(({ notifies, balancer }) => notifies && balancer < own.balancer).length,
       notified: others.flatMap(({ notified }) => notified ?? []),
@@ -384,6 +385,7 @@ export class Reporter {
     if (this.#bye !== undefined) return
     this.#gaps.beat()
     const atMs = this.#wallMs()
+    this.#unheard = this.#unheardBalancers(facts)
     this.#own = this.#tracker.judge({
       atMs,
       facts,
@@ -393,7 +395,7 @@ export class Reporter {
       waitingPools: [...balancing.balancer.countWaiting()]
         .filter(([, { now }]) => now > 0)
         .map(([pool]) => pool),
-      unheard: this.#unheardBalancers(facts),
+      unheard: this.#unheard,
     })
     const down = alerts.filter(({ about }) => about?.server?.state === 'down')
     this.#downMembers = new Set(down.flatMap(({ about }) => about?.member?.name ?? []))
@@ -539,6 +541,10 @@ export class Reporter {
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
     return Math.max(secondsMin, Math.min(5, Math.ceil(servers / SERVERS_PER_SECOND)))
   }
+}
+
+function reportedBy({ balancer: node, alerts }: DatedBalancerView): ReportedAlert[] {
+  return alerts.map(alert => ({ ...alert, node }))
 }
 
 /** HAProxy does not answer while it starts again. */
