@@ -140,7 +140,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     plain(tier, 'm16', 37, ['role=backend', 'pool=solo']),
   ])
   await untilReady(lb, ['m9', ...names].sort())
-  expect(await says(lb, 'm1', /^m1 takes traffic in pool web: .*its checks pass/)).toBe(0)
+  expect(await says(lb, 'm1', /^m1 takes traffic in pool web: .*its last check passed/)).toBe(0)
   expect(await says(lb, undefined, /^m3 is not in pool web yet/)).toBe(1)
 
   mode(tier, 'm1', '500 database gone')
