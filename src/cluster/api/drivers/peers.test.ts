@@ -2,9 +2,9 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { Scope, silentLog } from '../../../base/tools/index.ts'
+import { Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import type { ApiBackend } from '../endpoints.ts'
-import { askPeer, openPeerStream, startPeerApi } from './peers.ts'
+import { askPeer, openPeerStream, PeerClient, startPeerApi } from './peers.ts'
 
 const KEY = Buffer.alloc(32, 1)
 const OTHER_KEY = Buffer.alloc(32, 2)
@@ -45,6 +45,20 @@ test('an agent without the ring key can neither ask another agent nor answer one
   await expect(askPeer('web-1', address, { keys: [OTHER_KEY] }, STATUS)).rejects.toThrow(
     'it has another ring key',
   )
+})
+
+test('an open connection gets no answer after its key was removed, unless its agent has the new key', async () => {
+  await using scope = new Scope()
+  const [keys, honestKeys] = [[KEY], [KEY]]
+  const address = await startPeer(scope, keys)
+  using thief = new PeerClient({ keys: [KEY] }, systemClock)
+  using honest = new PeerClient({ keys: honestKeys }, systemClock)
+  for (const client of [thief, honest]) await client.send('web-1', address, STATUS)
+
+  keys[0] = honestKeys[0] = OTHER_KEY
+
+  await expect(thief.send('web-1', address, STATUS)).rejects.toThrow('it has another ring key')
+  expect(await honest.send('web-1', address, STATUS)).toMatchObject({ status: 200 })
 })
 
 test('another agent can read the status, but can neither change the configuration nor ask a third agent', async () => {

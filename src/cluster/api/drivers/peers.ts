@@ -60,30 +60,34 @@ export async function startPeerApi(
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
-  /** Tells for each connection whether it has proved the balancer key. A client can offer several identities, and the handshake proves the last one that was asked for. */
-  const isBalancer = new WeakMap<object, boolean>()
+  /** The identity of each connection's key. A client can offer several, and the handshake proves the last one that was asked for. */
+  const identities = new WeakMap<object, string>()
+  const isBalancer = (socket: object) =>
+    balancerSecret !== undefined && identities.get(socket) === balancerSecret.identity
+  // During a key rotation, the other agent may still use the previous key.
+  const secretOf = (identity: string | undefined) =>
+    [balancerSecret, ...ring.keys.map(pskOf)].find(known => known?.identity === identity)
   const server = createServer({
     ...TLS,
     ...HTTP_LIMITS,
     handshakeTimeout: HANDSHAKE_MS_MAX,
     pskCallback: (socket, identity) => {
-      isBalancer.set(socket, identity === balancerSecret?.identity)
-      if (identity === balancerSecret?.identity) return balancerSecret.psk
-      // During a key rotation, the other agent may still use the previous key.
-      const secret = ring.keys.map(pskOf).find(known => known.identity === identity)
-      return secret?.psk ?? null
+      identities.set(socket, identity)
+      return secretOf(identity)?.psk ?? null
     },
   })
   const closing = handleRequests(server, deps.log, async (request, response) => {
     const { socket } = response.req
-    const access = agentAccess(request, isBalancer.get(socket) === true)
+    // The key may have been removed since the handshake. An honest agent connects again, with its new key.
+    if (secretOf(identities.get(socket)) === undefined) return void socket.destroy()
+    const access = agentAccess(request, isBalancer(socket))
     if ('refusal' in access) return send(response, access.refusal)
     const signed = withSender(request, socket.remoteAddress ?? '?')
     send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
   })
   server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {
     stream.on('error', () => stream.destroy())
-    const owner = isBalancer.get(stream) === true ? deps.acceptStream?.(url) : undefined
+    const owner = isBalancer(stream) ? deps.acceptStream?.(url) : undefined
     if (owner === undefined) return void stream.end('HTTP/1.1 403 \r\n\r\n', () => stream.destroy())
     stream.write(`HTTP/1.1 101 \r\nconnection: upgrade\r\nupgrade: ${UPGRADE.upgrade}\r\n\r\n`)
     owner(stream)
