@@ -64,7 +64,7 @@ const HARMLESS_KEYWORD =
   /^(?:acl|http-(?:after-)?(?:request|response)|redirect|timeout|maxconn|compression|capture|(?:no )?option|stats (?:auth|refresh|realm)) /
 /** Words that run or read something, and characters that could hide such a word. */
 const RISKY_WORDS = /lua\.|external|(?:[\s-]|error)file|spoe|use-service|-(?:map|acl)\b|\s-f|[$\\]/
-/** Other fetches and converters can read a file, such as `map`, or a variable of the agent. */
+/** HAProxy's fetches and converters that are safe to copy. Others, such as `map`, can read a file or a variable of the agent. */
 const HARMLESS_FUNCTION = /^(?:(?:re[qs]\.)?(?:hdr|cook)\w*|path\w*|url_param|str|int|(?:set-)?var)\($/
 
 const COPIED: Rule = {}

@@ -135,7 +135,7 @@ export class Election {
     return this.#handover.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
   }
 
-  /** True while this former active balancer has connections, and an active one may forward their packets. */
+  /** True while this balancer has given up the address, but still has connections whose packets its successor may forward. */
   isFinishing(nowMs: number): boolean {
     return this.memory.isDraining && this.active.vacantMs(nowMs) < SUCCESSOR_REPORT_MS_MAX
   }

@@ -3,7 +3,7 @@ import { MusterError } from '../../base/tools/index.ts'
 import type { Health } from './health.ts'
 
 /**
- * The part of a balancer in one address.
+ * The role of a balancer for one shared address.
  * - `active`: the address is on its interface.
  * - `taking`: it takes the address over in a planned move.
  * - `backup`: it takes over if the active balancer falls silent.

@@ -26,7 +26,7 @@ const POLL_MS = 1_000
 const ANSWER_MS_MAX = 3_000
 const UNLIMITED: Size = { columns: Number.POSITIVE_INFINITY, rows: Number.POSITIVE_INFINITY }
 
-/** Takes the second screen and hides the cursor. Lines do not wrap, because some characters are wide. */
+/** Switches to the terminal's alternate screen and hides the cursor. Turns wrapping off, because wide characters can overflow a line. */
 const ENTER = '\u001b[?1049h\u001b[?25l\u001b[?7l'
 const LEAVE = '\u001b[?7h\u001b[?25h\u001b[?1049l'
 const CTRL_C = '\u0003'

@@ -55,7 +55,10 @@ export function planInit(options: InitOptions, host: InitHostFacts, newKey: () =
   return { problems, notes, setup }
 }
 
-/** Returns the options that a copy stands for. They name the site, and get into the line for the next balancer. */
+/**
+ * Derives the options of `muster init` from settings that were copied from another balancer.
+ * The command that is printed for the next balancer repeats these options.
+ */
 function optionsIn({ settings }: Copy): Pick<InitOptions, 'address' | 'domain' | 'listen'> {
   const { address, frontends } = settings.parsed.balancer
   const all = Object.values(frontends)

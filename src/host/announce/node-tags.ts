@@ -290,7 +290,7 @@ export class NodeTags {
   }
 }
 
-/** A pool with ranges has room for at least this many endpoints. */
+/** The tags reserve bytes for this many endpoints of a pool whose ports are written as ranges. */
 const RANGES_MIN = 8
 /** The length of `+20001!`, of a long tag `scale.<name>`, and of what a balancer usually says about replicas. */
 const ENDPOINT_BYTES = 7

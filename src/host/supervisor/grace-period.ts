@@ -54,7 +54,10 @@ export class StopTimes {
     this.#gracePeriod = new AbortController()
   }
 
-  /** Limits the drain to `stop.drain`. @returns true if the stop may have had a longer timeout than `stop.timeout` */
+  /**
+   * Ends the grace period, so the drain takes at most `stop.drain`.
+   * @returns true if nobody had asked for the stop. Its timeout may then be longer than `stop.timeout`
+   */
   hurry(): boolean {
     this.#gracePeriod?.abort()
     const wasUnasked = this.#isUnasked

@@ -52,7 +52,7 @@ export interface ServiceStatus {
   readonly failure: ServiceFailure | undefined
   /** True if the service has a command `release` in the configuration. */
   readonly hasRelease?: boolean
-  /** Set if the last readiness check has passed, but has seen no page. */
+  /** Set if the last readiness check has passed, but proves little, for example because it got a redirect. */
   readonly checkLimit?: CheckLimit | undefined
 }
 

@@ -37,7 +37,7 @@ export interface Site {
 const MAP_POOLS_MAX = 3
 /** The limit of sites in trouble that are shown open. The others are the first rows. */
 const OPEN_MAX = 4
-/** The metrics of a site are means of this time, or those of a small one would jump between 0 and 1. */
+/** A site's metrics are averaged over this time. Otherwise a quiet site's rate would jump between 0 and 1. */
 const MEAN_MS = 10_000
 /** The agent's limit for the status `outage`. A site with fewer failures is not the reason for a red page. */
 const HURT_SHARE = 0.05

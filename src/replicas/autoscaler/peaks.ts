@@ -1,6 +1,6 @@
 /** The highest numbers of replicas that were needed lately. */
 export class Peaks {
-  /** The oldest is first. Each is higher than all later ones, so there is at most one for each number. */
+  /** The peaks, oldest first. Each has more replicas than all later ones, so no number appears twice. */
   #peaks: readonly { readonly replicas: number; readonly atMs: number }[] = []
   #nowMs = 0
 

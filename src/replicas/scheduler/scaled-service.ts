@@ -82,7 +82,7 @@ export class ScaledService {
     return this.template.ready.timeout ?? START_MS_MAX
   }
 
-  /** The text of the engine or of a replica that explains why nothing starts. */
+  /** The reason why no replica starts: the problem with the image, or else the last failure of a replica. */
   get detail(): string | undefined {
     return this.#image.problem ?? this.#lastFailure
   }

@@ -78,7 +78,7 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
 
 /** Visitors that an operator should know. */
 export interface NotableVisitors {
-  /** Defined while HAProxy has nearly all connections that it may have. `largest` has the most. */
+  /** Defined while HAProxy is near its connection limit. `largest` is the visitor with the most connections. */
   readonly full:
     | { readonly used: number; readonly max: number; readonly largest: Visitor | undefined }
     | undefined

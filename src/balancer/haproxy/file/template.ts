@@ -182,7 +182,7 @@ function namesIn(value: unknown): Names {
   return names
 }
 
-/** Accepts every name inside a setting: it may be a map in one pool, and null in another. */
+/** Lets a template use any key below a setting. The same setting can be a map in one pool, and null in another. */
 function settingsNames(settings: unknown): Names {
   return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
 }

@@ -48,7 +48,7 @@ import {
   swarmServiceOf,
 } from './found-container.ts'
 
-/** Finds what events have not told. */
+/** The longest pause between two listings of the containers. A listing finds the changes that no event has reported. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
 /** The pause while the engine does not answer, and after an event. */
 const RETRY_MS = 1_000

@@ -6,7 +6,10 @@ import type { LogLine } from '../sink.ts'
 export type OwnLine = Required<LogLine>
 
 export interface OwnLog {
-  /** Reports the printed lines, without the copies of services' output. @returns a function that ends this */
+  /**
+   * Calls the listener for each line of the agent's own log, but not for the copied output of services.
+   * @returns a function that removes the listener
+   */
   readonly onOwnLine?: ((listener: (line: OwnLine) => void) => () => void) | undefined
 }
 

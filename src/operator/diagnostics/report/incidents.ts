@@ -39,7 +39,7 @@ export interface Incident {
   /** A balancer whose requests may be missing in the sum of all balancers. */
   unseen?: string | undefined
   cause?: AlertGroup
-  /** The last time at which the words of `cause` were true. */
+  /** The last time at which the alerts in `cause` were firing. */
   causeMs: number
 }
 

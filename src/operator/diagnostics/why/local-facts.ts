@@ -277,7 +277,10 @@ export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
   })
 }
 
-/** A value with the host's own name or address is meant to differ. So these words do not count. */
+/**
+ * Hashes a value, so that hosts can compare it.
+ * @param ownWords this host's name and address. They differ on purpose, so they are removed first
+ */
 function digestOf(value: string, ownWords: readonly string[]): string {
   const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')
   const general = value.replaceAll(new RegExp(`(?<![a-z\\d])(?:${words})(?![a-z\\d])`, 'gi'), '')
