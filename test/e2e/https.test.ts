@@ -398,13 +398,11 @@ test('a certificate comes into force although the disk is full, and another file
   for (const path of [state, certificates])
     await tier.exec('sh', '-c', `mkdir -p ${path} && mount -t tmpfs -o size=4m,mode=700 tmpfs ${path}`)
   const fillers = [`${certificates}/full`, `${state}/full`]
+  // With a second link, a file that the agent replaces just now gives no room back.
+  const link = `for f in ${certificates}/*.*; do ln -f $f ${certificates}/.link-$(basename $f); done`
+  const fill = `for f in ${fillers.join(' ')}; do cat /dev/zero >>$f; done || :`
   authority.beforeAnswer = async path => {
-    if (path.startsWith('/certZ'))
-      await tier.exec(
-        'sh',
-        '-c',
-        `: >${own}; for f in ${fillers.join(' ')}; do cat /dev/zero >>$f; done || :`,
-      )
+    if (path.startsWith('/certZ')) await tier.exec('sh', '-c', `: >${own}; ${link}; ${fill}`)
   }
   const balancer = startBalancer(tier, authority, 1, { tls: { certificates: own } })
   await untilServed(tier.ip(1), await authority.root())

@@ -19,7 +19,7 @@ import { encodeTags } from '../tags.ts'
 
 const recorded = <T>(name: string) =>
   JSON.parse(
-    readFileSync(new URL(`../../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8'),
+    readFileSync(new URL(`../../../../test/fixtures/vectors/${name}.json`, import.meta.url), 'utf8'),
   ) as T
 const vectors = recorded<{ name: string; hex: string }[]>('serf').map(({ name, hex }) => ({
   name,
