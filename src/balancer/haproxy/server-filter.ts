@@ -18,11 +18,11 @@ export class ServerFilter {
   }
 
   valid(servers: readonly WantedServer[]): WantedServer[] {
-    return servers.slice(0, SERVERS_MAX).filter(server => this.#accept(server))
+    return servers.filter((server, index) => this.#accept(server, index))
   }
 
-  #accept(server: WantedServer): boolean {
-    const refusal = refusalOf(server)
+  #accept(server: WantedServer, index: number): boolean {
+    const refusal = index < SERVERS_MAX ? refusalOf(server) : `a balancer takes at most ${SERVERS_MAX} servers`
     if (refusal === undefined) return true
     const { name } = server
     this.refusedCount++

@@ -8,6 +8,8 @@ import {
   messageOf,
   sleep,
   type Timer,
+  canonicalIp,
+  ipToBytes,
 } from '../../../base/tools/index.ts'
 import {
   type BalancerConfig,
@@ -449,5 +451,5 @@ class Listener {
 /** Returns the address that HAProxy has added last. For an IPv6 address, returns about its /64 network. */
 function visitorOf({ headers }: IncomingMessage): string {
   const address = String(headers['x-forwarded-for']).split(',').at(-1) ?? ''
-  return address.trim().split(':', 4).join(':')
+  return ipToBytes(canonicalIp(address.trim()) ?? '')?.subarray(0, 8).join() ?? ''
 }

@@ -141,6 +141,8 @@ export async function makeDirectory(path: string, mode?: number): Promise<void> 
     if (hasCode(failure, 'EEXIST')) return
     if (!hasCode(failure, 'ENOENT') || dirname(path) === path) throw failure
     await makeDirectory(dirname(path), mode)
-    await mkdir(path, mode)
+    await mkdir(path, mode).catch((again: unknown) => {
+      if (!hasCode(again, 'EEXIST')) throw again // else another call has just made it
+    })
   }
 }

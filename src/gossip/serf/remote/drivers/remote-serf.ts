@@ -234,23 +234,23 @@ class RemoteSerf implements GossipBackend {
   async #stayConnected(): Promise<void> {
     const { signal } = this.#stopping
     let pauses = 0
-    let hasWarned = false
+    let lastWarning: string | undefined
     const rpc = formatAddress(this.#config.rpc)
     while (!signal.aborted) {
       try {
         using client = await this.#connect()
         await this.#checkName(client)
-        if (hasWarned) this.#deps.log.info({ rpc }, 'the Serf agent answers again')
-        hasWarned = false
+        if (lastWarning !== undefined) this.#deps.log.info({ rpc }, 'the Serf agent answers again')
+        lastWarning = undefined
         pauses = 0
         await this.#handleEvents(client)
       } catch (failure) {
         if (failure instanceof SerfNameError) this.#connected.reject(failure)
-        const sentence =
-          'the Serf agent does not answer; trying again, using the last known members meanwhile'
-        if (!signal.aborted && !hasWarned)
-          this.#deps.log.warn({ rpc, reason: messageOf(failure) }, sentence)
-        hasWarned = true
+        const fault = failure instanceof SerfNameError ? 'has another name' : 'does not answer'
+        const warning = `the Serf agent ${fault}; trying again, using the last known members meanwhile`
+        if (!signal.aborted && warning !== lastWarning)
+          this.#deps.log.warn({ rpc, reason: messageOf(failure) }, warning)
+        lastWarning = warning
       }
       const pauseMs = backoffMs(RETRY_BACKOFF, pauses++)
       await sleep(this.#deps.clock, pauseMs, signal).catch(() => undefined) // an abort ends the loop
