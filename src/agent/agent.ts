@@ -11,7 +11,7 @@ interface AgentParts {
   readonly configuring: Configuring
   readonly clock: Clock
   readonly log: Log
-  /** Maximum time for `stop`, in ms. Undefined: there is none. */
+  /** The maximum time for `stop`, in ms. Undefined if there is no limit. */
   readonly stopTimeoutMs: number | undefined
   readonly serf: GossipBackend
   readonly supervisor: Supervisor
@@ -42,28 +42,36 @@ export class Agent {
     this.configuring = parts.configuring
   }
 
-  /** Why the main service has failed for good, if that ended the agent. */
+  /**
+   * The reason why the main service has failed permanently. Set only if that failure ended the agent.
+   */
   get failure(): ServiceReason | undefined {
     return this.#failure
   }
 
-  /** Ends the agent because its main service has failed for good. */
+  /** Ends the agent because its main service has failed permanently. */
   endAfter(failure: ServiceReason | undefined): void {
     this.#failure = failure
     void this.stop({ leave: true })
   }
 
-  /** True if a command has asked this node to leave. Then its service manager must not start it again. */
+  /**
+   * True if a command has asked this node to leave. Then the service manager must not restart the
+   * agent.
+   */
   get isLeaving(): boolean {
     return this.#isLeaving
   }
 
-  /** True if this process must start the next agent when this one has ended. */
+  /** True if this process must start a new agent after the current agent has ended. */
   get isRestarting(): boolean {
     return this.#isRestarting && !this.#isStopRequested
   }
 
-  /** Hands over to a new agent in this process, unless this one ends anyway. */
+  /**
+   * Hands over to a new agent in the same process. Does nothing if this agent is already ending or
+   * leaving.
+   */
   restart(): void {
     if (this.#ending !== undefined || this.#isLeaving) return
     this.#isRestarting = true
@@ -72,7 +80,10 @@ export class Agent {
     )
   }
 
-  /** Takes ownership of all that was started for this agent. `#end` releases it. */
+  /**
+   * Takes ownership of the scope with everything that was started for this agent. `#end` releases the
+   * scope.
+   */
   takeOwnership(scope: Scope): void {
     this.#scope = scope
   }
@@ -89,9 +100,9 @@ export class Agent {
   }
 
   /**
-   * Drains and stops services, leaves the ring and stops HAProxy. A second call kills
-   * services.
-   * @param options.leave false: does not drain or leave, so members see this node fail
+   * Drains and stops the services, leaves the ring and stops HAProxy. A second call kills the services.
+   * @param options.leave if false, the agent neither drains nor leaves, so other members see it as
+   *   failed
    */
   stop({ leave }: { readonly leave: boolean }): Promise<void> {
     if (this.#isStopRequested) this.#forceStop.abort()
@@ -136,7 +147,10 @@ export class Agent {
     }
   }
 
-  /** Stops within the maximum time, if there is one. Drains get half of it, then the services get a third to end. */
+  /**
+   * Stops everything within `stopTimeoutMs`, if that limit is set. The drains may take half of this
+   * time. After them, the services have a third of it to exit.
+   */
   async #stopInTime(options: { readonly leave: boolean }): Promise<void> {
     const { clock, supervisor, stopTimeoutMs: maxMs } = this.#parts
     if (maxMs === undefined) return await this.#stopAll(options)
@@ -171,7 +185,10 @@ export class Agent {
     await (signal.aborted ? kill() : supervisor.stop())
   }
 
-  /** Aborts `graceOver` after the time, or at a second call of `stop`. */
+  /**
+   * Runs `wait` with the signal `graceOver`, which is aborted after `maxMs` or by a second call of
+   * `stop`.
+   */
   async #withGracePeriod(
     maxMs: number,
     wait: (graceOver: AbortSignal) => Promise<void>,
@@ -181,7 +198,10 @@ export class Agent {
     await wait(AbortSignal.any([this.#forceStop.signal, timeout.signal])).finally(() => timer.cancel())
   }
 
-  /** Tells the balancers directly that this node leaves, because gossip takes longer. */
+  /**
+   * Leaves the ring. Also sends the leave message directly to the balancers, because gossip takes
+   * longer.
+   */
   async #leaveRing(): Promise<void> {
     const { serf } = this.#parts
     await serf.leave({ directTo: otherBalancers(serf) })

@@ -3,25 +3,35 @@ import { assert, Scope } from '../base/tools/index.ts'
 import type { RaisedAlert } from '../operator/diagnostics/index.ts'
 import type { Peers } from '../cluster/peers/index.ts'
 
-/** `stop`: the host stops serving. `handover`: all processes keep running, and the next agent adopts them. */
+/**
+ * How an agent ends. With `stop`, the host stops serving. With `handover`, all processes keep running,
+ * and the next agent adopts them.
+ */
 export type Ending = 'stop' | 'handover'
 
-/** The things that one part adds to the agent. Its timers and sockets belong to the agent's scope. */
+/**
+ * One part of the agent: its API handlers, alerts and shutdown hooks. The part's timers and sockets
+ * belong to the agent's scope.
+ */
 export interface Component {
   /** The handlers of some routes of the HTTP API. `api/routes.ts` lists the routes. */
   readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
   alerts?(): readonly RaisedAlert[]
   /**
-   * Runs before the services are drained and this node leaves the ring. Can be called twice.
-   * @param graceOver aborted at the end of the grace period, when the part must not wait any longer, perhaps from the beginning
+   * Runs before the services are drained and before this node leaves the ring. Can be called twice.
+   * @param graceOver aborted when the grace period ends. Then the part must stop waiting. The signal
+   *   may already be aborted at the call
    */
   prepareToLeave?(graceOver: AbortSignal): void | Promise<void>
-  /** Waits for open work after the services have ended, while this node is still in the ring. Can be called twice. */
+  /**
+   * Waits for open work after the services have ended, while this node is still in the ring. Can be
+   * called twice.
+   */
   finishWork?(graceOver: AbortSignal): Promise<void>
   /**
-   * Stops the part's processes, or lets go of them. For `stop`, the services have ended and this node
-   * has left the ring by then.
+   * Stops the part's processes, or leaves them running for a `handover`. If `how` is `stop`, the
+   * services have already ended, and this node has left the ring.
    */
   stop?(how: Ending): void | Promise<void>
 }

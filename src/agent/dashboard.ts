@@ -38,8 +38,8 @@ interface DashboardDeps {
 }
 
 /**
- * The default ports. Root's is below 1024, so no other user can take it while the agent is down, and
- * collect the keys of open pages.
+ * The default ports of the dashboard. Root uses a port below 1024. Otherwise, another user could take
+ * the port while the agent is down, and collect the keys that open pages send.
  */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20
@@ -65,7 +65,11 @@ export class Dashboard {
     this.#api = new KeyedApi({ ...deps, keys: this.#keys, record: this.#record })
   }
 
-  /** @throws ApiListenError for `api.listen`. The page's own address never stops the start */
+  /**
+   * Loads the keys, and opens `api.listen` and the dashboard's address.
+   * @throws ApiListenError if `api.listen` cannot be opened. A failure of the dashboard's address is
+   *   not thrown
+   */
   static async start(config: AgentConfig, deps: DashboardDeps, scope: Scope): Promise<Dashboard> {
     const dashboard = new Dashboard(config, deps)
     await dashboard.#keys.load()
@@ -91,7 +95,11 @@ export class Dashboard {
     }
   }
 
-  /** Lasting keys and revocations are recorded. An operator's link is not, only what is done with it. */
+  /**
+   * Returns the API handlers that create, list and revoke keys. The event log records revocations and
+   * new long-lived keys. It does not record the creation of an operator's link, only the actions done
+   * with that link.
+   */
   handlers(serf: GossipBackend, balancing: Balancing | undefined): Partial<Handlers> {
     const keys = this.#keys
     const record = (actor: string, flags: string) =>
@@ -122,8 +130,9 @@ export class Dashboard {
   }
 
   /**
-   * Finds where a key can be used. A link must not lead to another program, which would get its code.
-   * @throws RefusedError if there is no such place
+   * Returns the addresses at which a key with this role can be used. An address that the agent cannot
+   * open is left out: a link to it could reach another program, and reveal the link's secret code.
+   * @throws RefusedError if there is no such address
    */
   async #places(
     role: Role,
@@ -150,7 +159,10 @@ export class Dashboard {
     throw new RefusedError(problems.join(' ') || 'The page is off, because dashboard.listen is false.')
   }
 
-  /** Returns the page's HTTPS address, if HAProxy's file leads there. */
+  /**
+   * Returns the dashboard's HTTPS address. Undefined unless HAProxy's configuration file routes to the
+   * dashboard.
+   */
   async #origin(balancing: Balancing): Promise<string | undefined> {
     const { host } = this.#config.dashboard
     if (host === undefined || this.#proxySocket === undefined) return undefined
@@ -162,7 +174,11 @@ export class Dashboard {
     return isServed ? dashboardOrigin(host, settings) : undefined
   }
 
-  /** Opens the page's address unless it is open. A taken port may be free by now. @returns the failure */
+  /**
+   * Opens the dashboard's address, unless it is already open. Each call tries again, because a port
+   * that was in use may be free now.
+   * @returns the error if the address cannot be opened
+   */
   #listen(): Promise<Error | undefined> {
     const address = addressOf(this.#config)
     const open = () =>
@@ -176,7 +192,10 @@ export class Dashboard {
   }
 }
 
-/** Returns the page's own address. Undefined if it has none, or if `api.listen` is the same. */
+/**
+ * Returns the address on which the dashboard listens. Undefined if it has none, or if it equals
+ * `api.listen`.
+ */
 function addressOf({ balancer, dashboard: { listen }, api }: AgentConfig): Address | undefined {
   if (balancer === undefined || listen === false) return undefined
   const ip = listen?.ip ?? (isMainOfContainer() ? '0.0.0.0' : '127.0.0.1')

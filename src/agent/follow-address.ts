@@ -4,14 +4,15 @@ import type { RingAlert } from '../cluster/node/sentences.ts'
 
 interface FollowDeps extends Omit<Deps, 'random'> {
   readonly readConfig: () => AgentConfig
-  /** Starts the agent anew. Services and HAProxy keep running. */
+  /** Restarts the agent. Services and HAProxy keep running. */
   readonly restart: () => void
 }
 
 /**
- * Restarts the agent when the host's address changes, unless the next agent would use the old one, too.
- * @param ip the address that other members use for this one
- * @returns the alerts for that case
+ * Restarts the agent when the host's IP address changes. If the configuration names the old address, a
+ * restart would not help, so an alert is raised instead.
+ * @param ip the address at which other members reach this node
+ * @returns a function that returns the current alerts
  */
 export function followAddress(
   ip: string,
@@ -32,7 +33,10 @@ export function followAddress(
   return () => alerts
 }
 
-/** The shared address of a balancer belongs to another host after the next move. */
+/**
+ * True if `ip` is a shared address of the balancers. It is not this host's own address, because it can
+ * move to another host.
+ */
 function isShared(ip: string, readConfig: () => AgentConfig): boolean {
   try {
     return readConfig().balancer?.address.includes(ip) === true
@@ -41,7 +45,10 @@ function isShared(ip: string, readConfig: () => AgentConfig): boolean {
   }
 }
 
-/** Returns the setting that keeps the next agent from using another address. */
+/**
+ * Returns the name of the setting that pins the agent to `ip`. Undefined if a restarted agent could use
+ * another address.
+ */
 function settingWith(ip: string, readConfig: () => AgentConfig): string | undefined {
   try {
     const { advertise, bind } = readConfig().cluster

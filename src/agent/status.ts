@@ -89,7 +89,10 @@ function recentCrashOf(service: ServiceStatus, nowMs: number) {
   return { code: 'service-restarted', agoMs, failure: toSentence(failure.reason) } as const
 }
 
-/** @param missing servers that are not in HAProxy, because their services are not ready */
+/**
+ * Builds the balancer's section of the status.
+ * @param missing servers that are not in HAProxy, because their services are not ready
+ */
 async function balancerReport(
   balancing: Balancing,
   supervisor: Supervisor,

@@ -12,7 +12,10 @@ interface ListedCommand {
   /** Name and arguments, for example `event <name> [payload]`. */
   readonly usage: string
   readonly description: string
-  /** `serf` has none: `main.ts` runs it without Commander, because it follows Go's rules for flags. */
+  /**
+   * Imports the command's code. Absent for `serf`, which follows Go's rules for flags, so `main.ts` runs
+   * it without Commander.
+   */
   readonly load?: () => Promise<{ readonly command: CommandSpec }>
 }
 

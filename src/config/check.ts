@@ -6,7 +6,8 @@ import type { Path, SettingsSource } from './text-file.ts'
 
 /**
  * Checks a document, such as `muster.yaml`, against a schema.
- * @param ignoresConflicts allows conflicts between settings, which another source may resolve
+ * @param ignoresConflicts if true, conflicts between settings are not reported, because another source
+ * may resolve them
  */
 export function checkAgainst<T extends z.ZodType>(
   schema: T,
@@ -20,7 +21,7 @@ export function checkAgainst<T extends z.ZodType>(
   return { problems: issues.flatMap(issue => problemsOf(issue, [], { ...source, schema })) }
 }
 
-/** True if the issue was made by `conflict` in base/schema.ts. */
+/** True if the issue was made by `conflict` in base/tools/schema.ts. */
 function isConflict(issue: Issue): boolean {
   return issue.code === 'custom' && issue.params?.['isConflict'] === true
 }

@@ -9,9 +9,9 @@ import type { Settings } from './schema.ts'
 const KEY_RULE = 'a key is 16, 24 or 32 bytes in base64; to make one: head -c 32 /dev/urandom | base64'
 
 /**
- * Reads the keys of gossip.
- * @returns `keys`: the primary key first. Undefined: no encryption, or a problem. `keyring`: the file
- * in which the agent saves changed keys
+ * Reads the keys that encrypt gossip.
+ * @returns `keys`: the primary key first. It is undefined without encryption, or after a problem was
+ * reported. `keyring`: the file in which the agent saves changed keys
  */
 export function readKeys(
   { cluster: { encrypt, keyring }, state_dir }: Settings,
@@ -33,7 +33,7 @@ export function readKeys(
   return { keyring: saved, keys: world.exists(saved) ? readKeyring(saved, world, report) : [key] }
 }
 
-/** Reads the balancer key. Undefined: there is none, or a problem. */
+/** Reads the balancer key. Returns undefined if it is not set, or is invalid. */
 export function readBalancerKey(
   { cluster, balancer }: Settings,
   ringKeys: readonly Uint8Array[] | undefined,

@@ -6,7 +6,7 @@ export const COMMAND_SERVICE = 'web'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-/** Variables for this service, and the settings that they stand for. */
+/** Maps environment variables to the settings that they set in the service of the command after `--`. */
 const VARIABLES = new Map<string, Pick<Setting, 'path' | 'kind'>>([
   ['MUSTER_POOL', { path: 'pool', kind: 'text' }],
   ['MUSTER_PORT', { path: 'port', kind: 'number' }],
@@ -17,7 +17,7 @@ const VARIABLES = new Map<string, Pick<Setting, 'path' | 'kind'>>([
 
 export const COMMAND_VARIABLES: readonly string[] = [...VARIABLES.keys()]
 
-/** The port and the pool if nobody has set them. */
+/** Returns the default port and pool of the service that runs the command after `--`. */
 export function commandDefaults(command: readonly string[], { PORT }: Variables): object {
   if (command.length === 0) return {}
   const port = Number(PORT) || 3000

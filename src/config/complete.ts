@@ -25,7 +25,7 @@ export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   readonly source: object
 }
 
-/** The settings and what this machine adds: names, addresses, keys and tags. */
+/** The settings, completed with this host's names, addresses, keys and tags. */
 export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster'> &
   NodeSettings & {
     readonly api: { readonly socket: string }
@@ -36,7 +36,9 @@ export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster
 /** The address where a Serf agent offers its RPC by default. */
 export const SERF_RPC: Address = { ip: '127.0.0.1', port: 7373 }
 
-/** Linux allows 108 bytes for a unix socket's path. HAProxy adds a suffix while it binds. */
+/**
+ * The longest path of a unix socket. Linux allows 108 bytes, and HAProxy adds a suffix while it binds.
+ */
 const SOCKET_PATH_BYTES_MAX = 96
 /** The longest socket name in `run_dir`, such as `/haproxy-master.sock`, with some reserve. */
 const SOCKET_NAME_BYTES = 30

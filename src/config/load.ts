@@ -27,7 +27,10 @@ export interface ConfigInput {
   readonly env?: Variables
   /** A program and its arguments, for the service `web`. The `CMD` of a container's image. */
   readonly command?: readonly string[]
-  /** True for the command `serf agent`: all files are Serf's, except `.yaml` and `.yml`. */
+  /**
+   * True for the command `serf agent`. Then all files are read as Serf's JSON, except `.yaml` and
+   * `.yml`.
+   */
   readonly serf?: boolean
   /** Returns the content of a configuration file. Default: reads the file. */
   readonly textOf?: (path: string) => string
@@ -37,7 +40,10 @@ export interface ConfigInput {
 
 /** All settings with their defaults, checked and frozen. */
 export interface AgentConfig extends CompleteSettings {
-  /** The service of `ConfigInput.command`. The agent prints its output as it is, and ends when it fails for good. */
+  /**
+   * The name of the service that runs `ConfigInput.command`. The agent prints this service's output
+   * unchanged, and exits when the service has failed permanently.
+   */
   readonly mainService: string | undefined
   /** Sentences for the log, for example about settings without an effect. */
   readonly warnings: readonly string[]
@@ -119,7 +125,10 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   })
 }
 
-/** A service can have its command in one source, and its other settings in another one. */
+/**
+ * Reports the services that have neither `command` nor `image`. It checks the merged sources, because a
+ * service can have its command in one source, and its other settings in another.
+ */
 function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem[] {
   const { services } = value as { readonly services?: unknown }
   return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
@@ -151,7 +160,9 @@ function withAbsolutePaths(source: SettingsSource, folder: string): SettingsSour
 /** A host name with or without a port. The schema accepts `localhost` itself. */
 const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 
-/** Replaces host names by IP addresses where Serf accepts them, too. */
+/**
+ * Resolves host names in `cluster.bind`, `advertise` and `rpc`, because Serf accepts names there, too.
+ */
 function withIpAddresses(source: SettingsSource, world: ConfigWorld): SettingsSource {
   const { cluster } = source.value as { readonly cluster?: unknown }
   if (!isRecord(cluster)) return source
@@ -186,7 +197,7 @@ function filesIn(folder: string, world: ConfigWorld, problems: ConfigProblem[]):
   }
 }
 
-/** Paths in a `muster.yaml` are relative to the file's folder. */
+/** Reads one configuration file. Paths in a `muster.yaml` are relative to the file's folder. */
 function fileSource(
   path: string,
   read: () => string,
@@ -217,7 +228,10 @@ function flagSource(flags: Readonly<Record<string, readonly string[]>>): Setting
 
 const KEY_VARIABLES = ['cluster.encrypt', 'cluster.balancer_key'].map(variableOf)
 
-/** Reads keys from the files in variables such as `MUSTER_CLUSTER_ENCRYPT_FILE`: secrets of Docker. */
+/**
+ * Supports Docker secrets. For example, if `MUSTER_CLUSTER_ENCRYPT_FILE` names a file, the result has
+ * the file's content as `MUSTER_CLUSTER_ENCRYPT`.
+ */
 function withSecrets(env: Variables, world: ConfigWorld, problems: ConfigProblem[]): Variables {
   const all = { ...env }
   for (const variable of KEY_VARIABLES) {
@@ -259,7 +273,10 @@ function environmentSource(env: Variables): SettingsSource {
   return { ...textSource(settings, textsOf, ({ path }) => variableOf(path)), warnings }
 }
 
-/** Splits lists at commas, but event handlers at line ends, because they can contain commas. */
+/**
+ * Splits a variable's value into list items, at commas. Event handlers can contain commas, so they are
+ * split at line ends.
+ */
 function splitVariable({ kind, path }: Setting, text: string): string[] {
   if (kind !== 'list' && kind !== 'tags') return [text]
   const parts = text.split(path === 'event_handlers' ? '\n' : ',')

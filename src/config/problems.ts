@@ -28,7 +28,7 @@ export class ConfigError extends MusterError {
 }
 
 export const PROBLEMS_SHOWN = 20
-/** Stands for each problem after the first `PROBLEMS_SHOWN`. It is only counted. */
+/** A placeholder for each problem after the first `PROBLEMS_SHOWN`. It is counted, but not printed. */
 export const HIDDEN_PROBLEM: ConfigProblem = { path: '', message: '' }
 
 /** @throws ConfigError if there are problems */

@@ -5,7 +5,7 @@ import type { ConfigWorld } from './drivers/world.ts'
 import type { ProblemReporter } from './problems.ts'
 import { FILES } from './s6-service.ts'
 
-/** A path whose content root runs or obeys, with the setting that names it. */
+/** The path of a file that root executes or reads as configuration, with the setting that names it. */
 type RootPath = readonly [setting: string, path: string | undefined]
 
 type Command = string | readonly string[] | undefined
@@ -16,7 +16,7 @@ const SEARCH_PATHS = ['PATH', 'LD_LIBRARY_PATH', 'LD_PRELOAD', 'NODE_PATH', 'PYT
 const HAPROXY_FILE =
   /(?:(?:file(?: \d+)?|lua-load\S*|crt(?:-list)?|-f) +|\bmap\w*\()["']?(\/[^\s"',)]+)/g
 
-/** The agent makes these paths at its start. After that, they are root's, also in /tmp. */
+/** The settings whose paths the agent creates at its start. After that, root owns them, even in /tmp. */
 const MADE_BY_AGENT = ['state_dir', 'run_dir', 'balancer.config']
 
 const NOT_AS_ROOT = 'Remove `as_root` from this step, or give that path to root'
@@ -24,7 +24,7 @@ const MOVE = 'Give it to root, in a directory that only root can write, such as 
 const SET_USER = 'Set `user` for this service, too. If it must run as root, write `user: root`'
 
 /**
- * Reports the files that would make a service's user root, because that user can change them.
+ * Reports privilege escalations: files that root uses, but that the user of a service can change.
  * @param files the configuration files
  */
 export function checkRootPaths(
@@ -86,8 +86,8 @@ export function checkRootPaths(
 }
 
 /**
- * Says why root must not take servers from a file: the user of a service can change it.
- * @returns undefined if no such user can, or if the agent is not root
+ * Checks a file that lists the servers of a pool. The file is unsafe if a service's user can change it.
+ * @returns the error message. Undefined if the file is safe, or if the agent is not root
  */
 export function distrustOf(
   path: string,
@@ -141,7 +141,10 @@ function agentPaths(
   ]
 }
 
-/** Root sends a token to a registry or a sink. With a link in its place, or another kubeconfig, he would send any file. */
+/**
+ * Returns the token, certificate and kubeconfig files of registries or log sinks. Root sends tokens to
+ * these servers. A user who swaps in a symlink or another kubeconfig could make root send any file.
+ */
 function filesIn(section: string, servers: Readonly<Record<string, object | undefined>>): RootPath[] {
   return Object.entries(servers).flatMap(([name, settings]) =>
     Object.entries(settings ?? {})
@@ -150,7 +153,10 @@ function filesIn(section: string, servers: Readonly<Record<string, object | unde
   )
 }
 
-/** HAProxy reads its files as root. A link in place of an error page would show any file to visitors. */
+/**
+ * Returns the files that HAProxy uses as root. For example, a symlink in place of an error page could
+ * show any file to visitors.
+ */
 function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): RootPath[] {
   const { frontends, pools, extra } = balancer
   const binds = Object.values(frontends).flatMap(({ bind, tls }) => [...bind, ...(tls?.bind ?? [])])
@@ -181,7 +187,10 @@ function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): Root
   ]
 }
 
-/** A new `run` or `log/run` would be a new service, which runs as root. */
+/**
+ * Returns `services_dir` and the paths of the scripts in it, even if they do not exist. A user who can
+ * create a `run` or `log/run` script would get a new service that runs as root.
+ */
 function serviceDirectories(directory: string | undefined, world: ConfigWorld): string[] {
   if (directory === undefined) return []
   const folders = world.readFolders(directory, FILES).filter(({ name }) => !name.startsWith('.'))

@@ -30,10 +30,10 @@ interface NamedSettings {
 }
 
 /**
- * Translates an S6 service directory into settings of `services`: one service, and a second one
- * for `log/run`.
- * @param runDir gets the pipe between the two
- * @param warn gets sentences about wrong files
+ * Translates an S6 service directory into settings of `services`. Returns one service, and a second
+ * service for the logger if there is a `log/run`.
+ * @param runDir the directory for the named pipe from the service to its logger
+ * @param warn is called with a message for each invalid file
  */
 export function servicesIn(folder: Folder, path: string, runDir: string, warn: Warn): NamedSettings[] {
   const { files, errors } = folder
@@ -73,7 +73,10 @@ function settingsOf(name: string, path: string, files: Files, warn: Warn): Setti
   }
 }
 
-/** The service and its logger start at the same time, and either may be the first to make the pipe. */
+/**
+ * A shell command that creates the named pipe unless it exists. The service and its logger both run it,
+ * because either may start first.
+ */
 const MAKE_PIPE = '[ -p "$0" ] || mkfifo -m 600 "$0" 2>/dev/null'
 
 /** Sends the standard output into a named pipe. No line is lost while the logger restarts. */
@@ -92,7 +95,7 @@ trap 'exec 9>&-' TERM
 while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done
 exit $status`
 
-/** Longer than a service needs to stop, with its drain. */
+/** The logger's stop timeout. It is longer than its service needs to drain and stop. */
 const LOGGER_STOP_TIMEOUT = '60s'
 
 function asLogger(service: Settings, pipe: string): Settings {
@@ -100,7 +103,10 @@ function asLogger(service: Settings, pipe: string): Settings {
   return { ...service, command: ['sh', '-c', LOGGER, pipe, ...service.command], stop }
 }
 
-/** S6 has no time limit for the readiness, nor for `finish` if `timeout-finish` is 0. */
+/**
+ * The timeout that replaces "no limit". S6 has no limit for readiness, nor for `finish` if
+ * `timeout-finish` is 0.
+ */
 const NO_TIMEOUT = '24h'
 
 function readyOf(files: Files, warn: Warn): object {
@@ -123,8 +129,9 @@ function finishOf(files: Files, warn: Warn): object {
 }
 
 /**
- * Runs a script without `with-contenv`. That program reads the container's variables from files
- * that only the init of s6-overlay writes. Here, services inherit the variables.
+ * Returns the command for a script, and skips `with-contenv` in its `#!` line. That program reads the
+ * container's variables from files that only the init of s6-overlay writes. Under Muster, services
+ * inherit the variables instead.
  */
 function commandOf(program: string, file: FileStart | undefined): string[] {
   const interpreter = /^#!\s*\S*\/with-contenv\s+(.+)$/.exec(file?.firstLine ?? '')?.[1]
@@ -153,7 +160,7 @@ const SIGNAL_NUMBERS: Readonly<Record<string, string>> = {
   28: 'WINCH',
 }
 
-/** Reads a name, such as TERM or SIGTERM, or a number. */
+/** Reads the signal in the file `down-signal`: a name, such as TERM or SIGTERM, or a number. */
 function signalIn(files: Files, warn: Warn): string | undefined {
   const text = files['down-signal']?.firstLine.toUpperCase()
   if (text === undefined) return undefined

@@ -28,7 +28,8 @@ const FACILITIES = [
 ]
 
 /**
- * Returns the number in the RFC. `FACILITIES` lacks 12 to 15, so LOCAL0 is at index 12, not 16.
+ * Returns the number of a syslog facility in RFC 5424. For LOCAL0 to LOCAL7 (16 to 23), it differs from
+ * the index in `FACILITIES`, which lacks the facilities 12 to 15.
  */
 export function facilityNumber(facility: string): number {
   return facility.startsWith('LOCAL') ? 16 + Number(facility.slice(-1)) : FACILITIES.indexOf(facility)

@@ -11,7 +11,10 @@ interface ServicesDir extends SettingsSource {
   readonly down: readonly string[]
 }
 
-/** More directories give a warning, because the path may be wrong. 100 took 9 s to start on a busy machine. */
+/**
+ * More services than this cause a warning, because `services_dir` may be the wrong path. 100 services
+ * took 9 s to start on a busy machine.
+ */
 const SERVICES_EXPECTED = 200
 
 const NONE: ServicesDir = { ...EMPTY_SOURCE, down: [] }

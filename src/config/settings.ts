@@ -2,7 +2,10 @@
 export interface Setting {
   /** The path in `muster.yaml`, such as `cluster.bind`. */
   readonly path: string
-  /** `inverted`: the flag means the opposite. `role`: the tag `role`. */
+  /**
+   * The type of the value. `inverted`: a boolean whose flag negates it, such as `-disable-compression`.
+   * `role`: a text that becomes the tag `role`.
+   */
   readonly kind: 'text' | 'number' | 'boolean' | 'inverted' | 'list' | 'tags' | 'role' | 'object'
   /** The flag without dashes. Empty: there is none. */
   readonly flag: string
@@ -21,7 +24,10 @@ type Row = [
   help?: string,
 ]
 
-/** Used for the command line, Serf's files and the documentation. Defaults are in parentheses. */
+/**
+ * The table behind `SETTINGS`, for the command line, Serf's files and the documentation. The help texts
+ * have the defaults in parentheses.
+ */
 const ROWS: readonly Row[] = [
   ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the ring (the host's name)"],
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],

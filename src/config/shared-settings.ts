@@ -1,7 +1,9 @@
 /**
- * The settings that balancers should have alike: which ones a new balancer copies, and in which ones two balancers differ.
- * Root of another balancer must not get a command run on this host, nor a file read or written. So only what the table
- * below knows as harmless is copied.
+ * Handles the settings that should be equal on all balancers: decides which settings a new balancer
+ * copies, and finds the differences between two balancers.
+ *
+ * An attacker with root on another balancer must not be able to run commands on this host, or to read or
+ * write its files. So a setting is copied only if the table `RULES` marks it as harmless.
  */
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
@@ -27,7 +29,9 @@ export interface LeftOutSetting {
   readonly path: string
   readonly value: unknown
   readonly why: NotCopied
-  /** Without it, this balancer would treat visitors otherwise than the other one. */
+  /**
+   * True if this balancer would treat visitors differently from the other balancer without this setting.
+   */
   readonly isNeeded: boolean
 }
 
@@ -35,18 +39,20 @@ export interface LeftOutSetting {
 export interface SharedSettings {
   /** The sections of `muster.yaml`, as the user has written them. */
   readonly written: Readonly<Record<string, unknown>>
-  /** The same with defaults. */
+  /** The settings of `written`, parsed and completed with defaults. */
   readonly parsed: Settings & { readonly balancer: NonNullable<Settings['balancer']> }
   readonly templateDigest: string | undefined
 }
 
 interface Rule {
-  /** Undefined: the setting is always copied. */
+  /** Why the setting is not copied. Undefined: it is always copied. */
   readonly why?: NotCopied
   readonly isNeeded?: true
-  /** Tells whether a written value is copied in spite of `why`. */
+  /** Returns true for a value that is safe to copy, although the rule has a `why`. */
   readonly isHarmless?: (value: unknown) => boolean
-  /** Returns the part of a parsed value that balancers should have alike. Default: all of it. */
+  /**
+   * Returns the part of a parsed value that should be equal on all balancers. Default: the whole value.
+   */
   readonly comparable?: (value: unknown) => unknown
 }
 
@@ -57,12 +63,17 @@ const oneOf =
   (value: unknown) =>
     harmless.includes(value)
 
-/** A port on all addresses, or on loopback. A `bind` can also name a unix socket, and files. */
+/**
+ * Matches a `bind` that is safe to copy to any host: a port on all addresses, or on loopback. Other
+ * `bind` lines can name a unix socket or files.
+ */
 const ANY_HOSTS_BIND =
   /^(?:\*|0\.0\.0\.0|\[::\]|127\.0\.0\.1|localhost)?:\d+(?: (?:v4v6|v6only|accept-proxy|defer-accept|tfo))*$/
 const HARMLESS_KEYWORD =
   /^(?:acl|http-(?:after-)?(?:request|response)|redirect|timeout|maxconn|compression|capture|(?:no )?option|stats (?:auth|refresh|realm)) /
-/** Words that run or read something, and characters that could hide such a word. */
+/**
+ * Matches HAProxy keywords that run code or read files, and characters that could hide such a keyword.
+ */
 const RISKY_WORDS = /lua\.|external|(?:[\s-]|error)file|spoe|use-service|-(?:map|acl)\b|\s-f|[$\\]/
 /** HAProxy's fetches and converters that are safe to copy. Others, such as `map`, can read a file or a variable of the agent. */
 const HARMLESS_FUNCTION = /^(?:(?:re[qs]\.)?(?:hdr|cook)\w*|path\w*|url_param|str|int|(?:set-)?var)\($/
@@ -82,7 +93,10 @@ const BIND: Rule = {
 const copied = (prefix: string, keys: string) =>
   Object.fromEntries(keys.split(' ').map(key => [`${prefix}.${key}`, COPIED]))
 
-/** `*` is the name of a frontend or a pool. A test checks that each setting has a row. */
+/**
+ * The rule for copying and comparing each setting. `*` matches the name of any frontend or pool. A test
+ * checks that each setting has a rule.
+ */
 const RULES: Readonly<Record<string, Rule>> = {
   ...copied('balancer', 'max_connections trusted_proxies plain_pool watch drift'),
   ...copied('balancer', 'labels.hosts labels.pools old_workers.max old_workers.max_age'),
@@ -145,7 +159,10 @@ const RULES: Readonly<Record<string, Rule>> = {
 
 const SECTIONS = ['balancer', 'acme', 'dashboard', 'notify'] as const
 
-/** Returns what a balancer tells the others. @param inForce the section `balancer`, which a rollback may have replaced */
+/**
+ * Returns the settings that this balancer sends to other balancers, to copy or to compare.
+ * @param inForce the section `balancer` that is in force. After a rollback, it differs from the files
+ */
 export function ownSharedSettings(
   { acme, dashboard, notify, origin }: AgentConfig,
   inForce: { readonly settings: CompleteBalancerSettings; readonly template?: string | undefined },
@@ -164,7 +181,10 @@ export function ownSharedSettings(
   }
 }
 
-/** Checks the answer of a balancer. @returns undefined if it is invalid, as that of another version may be */
+/**
+ * Parses the settings that another balancer has sent.
+ * @returns undefined if they are invalid, for example because that balancer has another version
+ */
 export function readSharedSettings(answer: unknown): SharedSettings | undefined {
   if (!isRecord(answer) || !isRecord(answer['sections'])) return undefined
   const { sections, template } = answer
@@ -188,7 +208,10 @@ export function leftOutOf({ written }: SharedSettings): LeftOutSetting[] {
   return SECTIONS.flatMap(name => find(written[name], name))
 }
 
-/** Returns the paths of the settings in which two balancers differ. A default counts like a written value. */
+/**
+ * Returns the paths of the settings in which two balancers differ. Compares the effective values,
+ * defaults included.
+ */
 export function differingSettings(own: SharedSettings, other: SharedSettings): string[] {
   const compare = (a: unknown, b: unknown, path: string): string[] => {
     const { why, comparable = (value: unknown) => value } = ruleFor(path) ?? {}
@@ -202,7 +225,7 @@ export function differingSettings(own: SharedSettings, other: SharedSettings): s
   return [...new Set(paths)]
 }
 
-/** Returns the row for a setting. Undefined for a map whose settings have rows of their own. */
+/** Returns the rule for a setting. Undefined for a section whose settings have their own rules. */
 export function ruleFor(path: string): Rule | undefined {
   const pattern = path.replace(/^(balancer\.(?:extra\.)?(?:frontends|pools))\.[^.]+/, '$1.*')
   return Object.hasOwn(RULES, pattern) ? RULES[pattern] : undefined

@@ -49,11 +49,15 @@ export function serfSource(name: string, text: string): SettingsSource {
   return { value: settings, place, problems, warnings }
 }
 
-/** Lists that are joined from all sources: those that Serf joins, and those of a file for each site. Other lists are replaced. */
+/**
+ * Matches the list settings whose items are concatenated from all sources. These are the lists that Serf
+ * concatenates, and the lists that let each site have its own file. For any other list, the last source
+ * wins.
+ */
 const JOINED_LIST =
   /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/
 
-/** A later source wins. Maps are merged by key. */
+/** Merges several sources of settings into one. A later source wins. Maps are merged by key. */
 export function mergeSources(sources: readonly SettingsSource[]): SettingsSource {
   return {
     value: sources.reduce<unknown>((merged, { value }) => mergeValues(merged, value, ''), {}),
@@ -107,7 +111,7 @@ function itemOfJoinedList(sources: readonly SettingsSource[], path: Path) {
   return undefined
 }
 
-/** One value stands for a list with one item. */
+/** Returns the items of a list. A single value is treated as a list with one item. */
 function itemsOf(list: unknown): unknown[] {
   return [list ?? []].flat()
 }
@@ -127,7 +131,7 @@ function isUnset(value: unknown): boolean {
   return value === '' || value === false || (typeof value === 'number' && value <= 0)
 }
 
-/** Serf ignores text after the first JSON value. */
+/** Returns the text up to the end of its first JSON value, because Serf ignores the rest. */
 function textOfFirstValue(text: string): string {
   let depth = 0
   let quoted = false

@@ -24,15 +24,21 @@ export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
 /** Unchecked settings from a file, flags or the environment, structured like `muster.yaml`. */
 export interface SettingsSource {
   readonly value: unknown
-  /** Finds the value at `path` or, with `wrongKey`, this key in the map at `path`. */
+  /**
+   * Returns where the value at `path` was written. With `wrongKey`, returns where that key was written
+   * in the map at `path`.
+   */
   place(this: void, path: Path, wrongKey?: string): Place | undefined
   readonly problems: readonly ConfigProblem[]
   readonly warnings: readonly string[]
 }
 
-/** Configuration files that people write are smaller. */
+/** The maximum size of a configuration file. Hand-written files are smaller. */
 const FILE_CHARS_MAX = 1 << 20
-/** Settings have at most six levels. Thousands of levels would overflow the stack. */
+/**
+ * The deepest nesting that is accepted. Settings need six levels, and thousands would overflow the
+ * stack.
+ */
 const DEPTH_MAX = 64
 const ALIASES_MAX = 100
 
@@ -64,7 +70,10 @@ function parseDocumentText(name: string, text: string): SettingsSource {
   return { ...EMPTY_SOURCE, value, place: (path, key) => findPlace(document, placeOf, path, key) }
 }
 
-/** YAML would read a variable `007123` as 7123, `1.10` as 1.1, and round a long number. */
+/**
+ * Keeps the values of environment variables as they were written. Otherwise YAML would read `007123` as
+ * 7123 and `1.10` as 1.1, and would round a long number.
+ */
 function keepVariablesAsWritten(document: Document.Parsed): void {
   visit(document, {
     Pair: (_, { key, value: variables }) => {
@@ -81,7 +90,10 @@ function keepVariablesAsWritten(document: Document.Parsed): void {
   })
 }
 
-/** Measures the depth without recursion. `parseDocument` could overflow the stack. */
+/**
+ * True if the YAML is nested deeper than `DEPTH_MAX`. Uses no recursion, unlike `parseDocument`, which
+ * could overflow the stack.
+ */
 function isTooDeep(text: string): boolean {
   const parser = new Parser()
   for (const lexeme of new Lexer().lex(text)) {
@@ -169,7 +181,7 @@ function excerpt(name: string, text: string, lines: LineCounter, start: number, 
   }
 }
 
-/** True if the line, or a key above it that contains it, may belong to a secret: `env:`. */
+/** True if the line may show a secret, judged by its own text and by its parent keys, such as `env:`. */
 function isSecretLine(text: string, lines: LineCounter, line: number): boolean {
   let indentMin = Number.POSITIVE_INFINITY
   for (let number = line; number > 0 && indentMin > 0; number--) {

@@ -30,7 +30,10 @@ class NoBalancerError extends MusterError {
 
 interface ApplyQuery {
   readonly user?: string | undefined
-  /** The id of a plan. Nothing is applied if the changes are no longer the same. */
+  /**
+   * The id of a plan that was shown earlier. Nothing is applied if the changes now differ from that
+   * plan.
+   */
   readonly plan?: string | undefined
   readonly dryRun: boolean
   /** Reloads HAProxy even if nothing differs. */
@@ -40,7 +43,10 @@ interface ApplyQuery {
 interface ConfiguringDeps {
   /** Reads files, environment and flags again. @throws ConfigError */
   readonly readConfig: () => AgentConfig
-  /** Keeps a copy of the files for an agent that finds them broken. Never throws. */
+  /**
+   * Saves a copy of the configuration files. A later agent uses the copy if the files are broken. Never
+   * throws.
+   */
   readonly saveFiles: (config: AgentConfig) => Promise<void>
   readonly balancing: Balancing | undefined
   readonly certificates?: Certificates | undefined
@@ -104,8 +110,8 @@ export class Configuring {
   }
 
   /**
-   * Applies the configuration in the files. If the balancer refuses its settings, nothing
-   * changes. If it replaces a working service, and a new instance fails, all of it is undone later.
+   * Applies the configuration in the files. If the balancer refuses its settings, nothing changes. If
+   * the change replaces a working service and a new instance fails, the whole change is undone later.
    * @param query `user` is `SIGHUP` or `watch` if the request does not come from an operator
    * @param readConfig reads the files again, after the previous change is complete
    * @throws ConfigError, TagsTooLargeError, the errors of `Balancing.apply`
@@ -146,8 +152,8 @@ export class Configuring {
   }
 
   /**
-   * Applies the balancer's configuration in force again, for other routes of containers or for a new
-   * certificate. Does not read `muster.yaml`, and keeps a rollback.
+   * Applies the balancer's current configuration again, because label routes or a certificate have
+   * changed. Does not read `muster.yaml`. A rollback stays in force.
    * @param what the cause, for the receipt
    * @throws the errors of `Balancing.apply`
    */
@@ -161,8 +167,9 @@ export class Configuring {
   }
 
   /**
-   * Returns to an earlier configuration of the balancer. Default: the previous one.
-   * @param assertWanted is called when earlier changes have ended. It can throw
+   * Returns the balancer to an earlier configuration. Default: the previous configuration.
+   * @param assertWanted is called after all earlier changes have ended. It can throw to cancel the
+   *   rollback
    * @throws NoGenerationError, the errors of `Balancing.apply`
    */
   async rollback(
@@ -194,8 +201,10 @@ export class Configuring {
   }
 
   /**
-   * Rolls back the last change. The answer has no plan, because HAProxy's file can have secrets.
-   * @throws RefusedError if `generation` is not that of `lastApply`, the errors of `rollback`
+   * Rolls back the last change. The answer contains no plan, because HAProxy's file can contain
+   * secrets.
+   * @throws RefusedError if `generation` is not the one that `lastApply` returns, or if the rollback
+   *   fails
    */
   async undo(generation: number, user: string | undefined): Promise<{ generation: number }> {
     const assertIsLast = () => {
@@ -240,7 +249,10 @@ export class Configuring {
     ]
   }
 
-  /** Returns the error in the files if the balancer's settings cannot be applied. */
+  /**
+   * Checks the configuration files. Returns the problem if they are invalid or HAProxy refuses the
+   * settings.
+   */
   async fileProblem(): Promise<BalancerProblem | undefined> {
     try {
       const { refusal } = await this.plan()
@@ -252,7 +264,10 @@ export class Configuring {
     }
   }
 
-  /** Warns if the files have other keys than this agent. @param ringKey the primary key of gossip now */
+  /**
+   * Returns an alert if the keys in the files differ from the keys that this agent uses.
+   * @param ringKey the current primary key of gossip
+   */
   keyAlerts(ringKey: Uint8Array | undefined): RaisedAlert[] {
     try {
       return keyAlerts(this.#atStart, ringKey, this.#deps.readConfig())
@@ -261,7 +276,10 @@ export class Configuring {
     }
   }
 
-  /** HAProxy gets new host names together with the certificates that other balancers have for them. */
+  /**
+   * Applies the balancer's settings. For new host names, first copies the certificates from the other
+   * balancers, so that HAProxy gets each name together with its certificate.
+   */
   async #applyBalancer(
     next: SettingsWithTemplate,
     { acme, providers }: AgentConfig,
@@ -299,7 +317,10 @@ export class Configuring {
     }
   }
 
-  /** Returns the function that undoes an `apply`, unless a later one has come first. It never rejects. */
+  /**
+   * Returns a function that undoes an `apply` by restoring `fallback`. The function does nothing if
+   * another `apply` has followed meanwhile. It never rejects.
+   */
   #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
     const { generations, eventLog } = this.#deps
     const { config, generation } = fallback
@@ -346,7 +367,9 @@ export class Configuring {
     return hasBalancer === willHaveBalancer ? tags : withCurrentRole(tags, ownTags)
   }
 
-  /** Waits for the previous change, makes this one, and writes the outcome to the event log. */
+  /**
+   * Waits for the previous change to end, runs `makeChange`, and writes the outcome to the event log.
+   */
   async #change(
     query: ApplyQuery,
     command: string,
@@ -382,19 +405,27 @@ function problemOf(failure: unknown): BalancerProblem {
   return toBalancerProblem({ code, message: messageOf(failure) })
 }
 
-/** True if the files have an error, or if no operator has seen the failure. */
+/**
+ * True if a failed change needs an alert: the files have an error, or no operator has seen the failure.
+ */
 function needsAlert(failure: unknown, actor: string): boolean {
   if (actor === 'SIGHUP' || actor === 'watch') return true
   return !hasCode(failure, 'BALANCER_RUNTIME_SOCKET') && !hasCode(failure, 'BALANCER_PLAN_STALE')
 }
 
-/** Failures without an alert of their own are shown as an invalid configuration. */
+/**
+ * Returns the alert code for a failure. A failure without a specific code is reported as
+ * `config-invalid`.
+ */
 function alertCodeOf(failure: unknown): BalancerProblem['code'] {
   const { code } = problemOf(failure)
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
 }
 
-/** Returns the settings that the user has written. A rollback replaces those of the balancer. */
+/**
+ * Returns the settings as the user has written them. During a rollback, the section `balancer` comes
+ * from the generation `rolledBackTo`.
+ */
 function userSettingsInForce({ origin }: AgentConfig, rolledBackTo: Generation | undefined): object {
   if (rolledBackTo === undefined) return origin.settings
   const { settings } = rolledBackTo
@@ -420,7 +451,9 @@ function reportOf(plan: PlanReport, receipt: Receipt | undefined): ApplyReport {
   return { plan, isApplied: true, receipt: { ...receipt, changes } }
 }
 
-/** Leaves out the settings that wait for a restart. */
+/**
+ * Returns the paths of the changed settings that take effect at once, without a restart of the agent.
+ */
 function settingsInForceBy({ settings, restart }: PlanReport): string[] {
   const paths = settings.map(({ path }) => path)
   return paths.filter(path => !restart.some(key => `${path}.`.startsWith(`${key}.`)))

@@ -17,8 +17,8 @@ export class NoGenerationError extends MusterError {
 
 const GENERATIONS_KEPT = 20
 /**
- * The time after a change in which a key can undo it. An older generation can have a password or a right
- * that was taken away.
+ * How long after a change the dashboard can undo it. The time is limited, because the older generation
+ * can contain a password or a permission that was removed on purpose.
  */
 const UNDO_MS = 24 * 3_600_000
 
@@ -50,7 +50,10 @@ export class Generations {
     return this.#all.find(({ number }) => number === this.#rollback?.number)
   }
 
-  /** Returns the generation that a key of the dashboard may roll back: the newest, while it is new and in force. */
+  /**
+   * Returns the generation that a user of the dashboard may undo. This is the newest generation, if it
+   * is in force and younger than `UNDO_MS`.
+   */
   undoable(): Generation | undefined {
     const newest = this.#all.at(-1)
     if (newest === undefined || this.#all.length < 2 || this.rolledBackTo !== undefined)
@@ -59,8 +62,9 @@ export class Generations {
   }
 
   /**
-   * Reads the generations from the disk. Returns the settings to start with: `settings` from the
-   * files, or those of a rollback. A rollback ends if the files have changed since.
+   * Reads the generations from the disk, and returns the settings to start with. If a rollback is in
+   * force, these are its settings. Otherwise they are `settings`, which come from the configuration
+   * files. A rollback ends if the files have changed since it began.
    */
   async load(settings: CompleteBalancerSettings): Promise<SettingsWithTemplate> {
     const { generations, rollback, problems } = await this.#files.read()
@@ -79,7 +83,10 @@ export class Generations {
     return rolledBackTo
   }
 
-  /** Adds a generation unless the newest has these settings. Ends a rollback. Never throws. */
+  /**
+   * Adds a generation, unless the newest generation already has these settings. Ends a rollback. Never
+   * throws.
+   */
   async record(settings: CompleteBalancerSettings, actor: string): Promise<void> {
     const configuration = await this.#withTemplate(settings)
     const digest = digestOf(configuration)
@@ -93,13 +100,20 @@ export class Generations {
     await this.#save(() => this.#files.replace(outdated, generation))
   }
 
-  /** True if a rollback is in force, and the files still contain the same `settings`. */
+  /**
+   * True if a rollback is in force, and `settings` from the files are the same as when the rollback
+   * began.
+   */
   async isUnchangedSinceRollback(settings: CompleteBalancerSettings): Promise<boolean> {
     if (this.rolledBackTo === undefined) return false
     return this.#rollback?.insteadOf === digestOf(await this.#withTemplate(settings))
   }
 
-  /** Finds a generation. Default: the one before the current one. @throws NoGenerationError */
+  /**
+   * Returns the generation with this number. Without a number, returns the generation before the
+   * current one.
+   * @throws NoGenerationError
+   */
   find(number: number | undefined): Generation {
     const current = this.current()?.number ?? 0
     const generation = this.#all.findLast(candidate =>
@@ -110,7 +124,10 @@ export class Generations {
     throw new NoGenerationError(number, known)
   }
 
-  /** Saves that a generation is in force until `muster apply` or new settings in the files. */
+  /**
+   * Records a rollback to this generation. The rollback lasts until `muster apply`, or until the
+   * settings in the files differ from `inFiles`.
+   */
   async rollBackTo(
     { number }: Generation,
     inFiles: CompleteBalancerSettings | undefined,

@@ -19,8 +19,9 @@ export function tagsAfterReload(ownTags: Tags, before: Tags, next: Tags): Record
 }
 
 /**
- * Keeps the current role, because a balancer is added or removed only when the agent restarts.
- * Drains ask all nodes with `role=balancer`, so only running balancers may have this role.
+ * Returns `newTags`, but with the tag `role` from `currentTags`. The role must not change yet, because
+ * a balancer is added or removed only when the agent restarts. Drains ask all nodes with
+ * `role=balancer`, so only running balancers may have this role.
  */
 export function withCurrentRole(newTags: Tags, currentTags: Tags): Record<string, string> {
   const { role: _, ...others } = newTags
@@ -50,8 +51,9 @@ export function restartKeys(running: AgentConfig, next: AgentConfig): string[] {
 }
 
 /**
- * Warns if the next agent would start with another key than the running one has.
- * @param ringKey the primary key of gossip now
+ * Returns an alert if a restart would change the ring key or the balancer key, because the files
+ * contain a different key than the running agent uses.
+ * @param ringKey the current primary key of gossip
  */
 export function keyAlerts(
   running: AgentConfig,

@@ -1,6 +1,6 @@
 /**
- * The format of a generation on disk. It has the section `balancer` of `muster.yaml` as the user wrote
- * it, so a newer version of Muster adds its own defaults.
+ * The format of a generation on disk. The file stores the section `balancer` of `muster.yaml` as the
+ * user wrote it, without defaults. So a newer version of Muster can apply its own defaults.
  */
 import { createHash } from 'node:crypto'
 import { balancerSchema } from '../../config/index.ts'
@@ -18,7 +18,7 @@ export interface Generation extends SettingsWithTemplate {
   readonly digest: string
 }
 
-/** An earlier generation that is in force instead of the files. */
+/** A rollback: an earlier generation is in force instead of the configuration in the files. */
 export interface Rollback {
   /** The number of the generation in force. */
   readonly number: number
@@ -26,7 +26,7 @@ export interface Rollback {
   readonly insteadOf: string
 }
 
-/** Hashes a configuration. A setting with its default counts like a missing one. */
+/** Hashes a configuration. The hash is the same whether a default value is written out or left out. */
 export function digestOf({ settings, template = '' }: SettingsWithTemplate): string {
   const { source: _, ...parsed } = settings
   return hashOf([parsed, template])
@@ -44,7 +44,11 @@ interface Stored extends Omit<Generation, 'settings' | 'digest'> {
   readonly checksum: string
 }
 
-/** @returns undefined if the file was changed, or if a setting is invalid. @throws SyntaxError */
+/**
+ * Parses the file of a generation.
+ * @returns undefined if the checksum is wrong or a setting is invalid
+ * @throws SyntaxError
+ */
 export function decodeGeneration(text: string): Generation | undefined {
   const { checksum, ...stored } = (JSON.parse(text) ?? {}) as Stored
   if (checksum !== hashOf(stored)) return undefined

@@ -59,7 +59,7 @@ function watchedPaths({ files, balancer }: AgentConfig): string[] {
   return [...new Set([...files, ...(template.startsWith('/') ? [template] : []), ...certificates])]
 }
 
-/** True if a file has changed. Newly watched files, which are only in `now`, do not count. */
+/** True if a file has changed. Ignores newly watched files, which appear only in `now`. */
 function differs(now: FileVersions, before: FileVersions): boolean {
   return [...now].some(([path, version]) => before.has(path) && before.get(path) !== version)
 }

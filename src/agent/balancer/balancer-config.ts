@@ -8,11 +8,14 @@ import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.t
 /** The balancer's settings, with the text of the user's template. */
 export interface SettingsWithTemplate {
   readonly settings: CompleteBalancerSettings
-  /** The stored text, for a rollback. If it is missing, the template's file is read. */
+  /** The text of the template, as stored for a rollback. If undefined, the template's file is read. */
   readonly template?: string | undefined
 }
 
-/** @param ip the address of this node */
+/**
+ * Translates the agent's settings into the configuration of the module `haproxy`.
+ * @param ip the address of this node
+ */
 export function balancerConfigOf(
   {
     run_dir,
@@ -39,7 +42,10 @@ export function balancerConfigOf(
   }
 }
 
-/** Writes a certificate for each new name of `tls.hosts`, because HAProxy checks that its files exist. */
+/**
+ * Writes a placeholder certificate for each new name in `tls.hosts`, because HAProxy checks that its
+ * certificate files exist.
+ */
 export async function writePlaceholders(
   { state_dir }: AgentConfig,
   settings: CompleteBalancerSettings,

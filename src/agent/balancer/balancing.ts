@@ -89,7 +89,10 @@ export class Balancing implements BalancerForDrains {
     this.drains = new BalancerDrains(this, deps)
   }
 
-  /** Gives the balancer the servers of all providers. @param causes why they may have changed, for the receipt */
+  /**
+   * Passes the servers of all providers to the balancer.
+   * @param causes why the servers may have changed, for the receipt
+   */
   updateServers(causes: readonly PassCause[] = []): void {
     const { servers, ring, lists } = this.#deps.providers.list()
     const members = new Map(ring?.members)
@@ -106,13 +109,16 @@ export class Balancing implements BalancerForDrains {
     )
   }
 
-  /** Says what is wrong with providers, with label routes, and with the servers of a user's template. */
+  /** Returns the alerts about providers, label routes, and the servers that a user's template lists. */
   alerts(): RaisedAlert[] {
     const all = [...this.#deps.providers.alerts(), ...this.#routes.alerts(), ...this.#downInTemplate()]
     return all.slice(0, ALERTS_MAX)
   }
 
-  /** Returns alerts for the servers that are down and that only a user's template lists. No member reports them. */
+  /**
+   * Returns alerts for the servers that are down and are listed only in a user's template. No member
+   * reports on these servers.
+   */
   #downInTemplate(): RaisedAlert[] {
     if (['slots', 'named'].includes(this.settings().template)) return []
     return this.balancer.status().pools.flatMap(({ name: pool, staticServers }) =>
@@ -127,7 +133,10 @@ export class Balancing implements BalancerForDrains {
     )
   }
 
-  /** Says for each container with labels, on all hosts, whether it is a server here, or why not. */
+  /**
+   * Returns the status of each labeled container on all hosts: whether this balancer uses it as a
+   * server, and if not, why.
+   */
   labeledServers(): LabeledServerStatus[] {
     return this.#routes.labeledServers(this.balancer)
   }
@@ -154,9 +163,9 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Applies a configuration. Reads a template file again unless `next` contains its text. Leaves out the
-   * routes of containers that HAProxy refuses.
-   * @param access the section `providers`. Default: it stays as it is
+   * Applies a configuration. Reads the template file again, unless `next` contains its text. If HAProxy
+   * refuses some label routes, applies the configuration without these routes.
+   * @param access the new section `providers`. If undefined, the section stays unchanged
    * @returns undefined if nothing had to be done
    * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
    */
@@ -194,22 +203,31 @@ export class Balancing implements BalancerForDrains {
     return this.balancer.plan(this.#configOf(next, settings))
   }
 
-  /** The settings in force: those in the files, or those of a rollback. With the routes of containers. */
+  /**
+   * Returns the settings in force, including the label routes. They come from the files or from a
+   * rollback.
+   */
   settings(): CompleteBalancerSettings {
     return this.#routes.inForce.settings
   }
 
-  /** The names for people of the pools that labels have made. */
+  /** Returns the display names of the pools that were created from container labels. */
   titles(): ReadonlyMap<string, string> {
     return this.#routes.titles()
   }
 
-  /** Reports that `settings` may have changed. @returns a function that ends the reports */
+  /**
+   * Calls the listener whenever `settings()` may have changed.
+   * @returns a function that removes the listener
+   */
   onSettings(listener: () => void): () => void {
     return this.#settingsChanges.add(listener)
   }
 
-  /** The number of members that the pool needs, beside the static servers in traffic. */
+  /**
+   * Returns how many dynamic servers the pool needs: `min_servers` minus the static servers that are
+   * ready.
+   */
   minServers(pool: string): number {
     const min = this.settings().pools[pool]?.min_servers ?? 1 // the default of the schema
     const { pools } = this.balancer.status()
@@ -240,7 +258,10 @@ export class Balancing implements BalancerForDrains {
     return this.settings().pools[pool]?.sticky != null
   }
 
-  /** Returns the status with operators' drains. `refused` also counts members' invalid tags. */
+  /**
+   * Returns the balancer's status, with operators' drains as the reasons of the drained servers. The
+   * number `refused` includes the invalid tags of members.
+   */
   status(): BalancerStatus {
     const status = this.balancer.status()
     const hasDrains = this.drains.active().length > 0

@@ -3,10 +3,13 @@ import type { HaproxyProcess } from '../../balancer/haproxy/index.ts'
 import { makeServiceSpec, type Supervisor } from '../../host/supervisor/index.ts'
 import { ACCESS_LOG } from '../../host/logs/index.ts'
 
-/** Room for about half a million requests. */
+/** The size limit of the access log. It is enough for about half a million requests. */
 const ACCESS_LOG_BYTES_MAX = 64 * 2 ** 20
 
-/** Times in ms. 0: no limit for restarts, because no request is answered without HAProxy. */
+/**
+ * The restart policy for HAProxy, in ms. `quarantine_after: 0` allows any number of restarts, because
+ * no request is answered without HAProxy.
+ */
 const RESTART = { min: 20, max: 2_000, stable: 5_000, quarantine_after: 0 }
 
 /** Lets the supervisor run HAProxy like any other service. */

@@ -12,18 +12,27 @@ interface StickTablesDeps {
   readonly log: Log
   readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
   readonly balancer: Pick<Balancer, 'hasSharedTables' | 'onReceipt'>
-  /** Undefined without the keys. Then nothing is shared, and an alert says so. */
+  /**
+   * The streams to other balancers. Undefined if the keys are missing. Then no table is shared, and an
+   * alert is raised.
+   */
   readonly streams: BalancerStreams | undefined
   readonly linksMax: number
-  /** Connects a stream with HAProxy's link of this number. */
+  /** Connects a stream to HAProxy's peer link with this number. */
   readonly link: (stream: Duplex, number: number) => TableLink
 }
 
 /** Another member with the role of a balancer. It may lack the balancer key. */
 interface Partner {
-  /** The time since which this balancer may lack entries of the partner. Undefined while it has all. */
+  /**
+   * Since when this balancer may be missing table entries of the partner. Undefined while it is in
+   * sync.
+   */
   behindSinceMs: number | undefined
-  /** HAProxy remembers for each link what it has sent. So a partner keeps its number. */
+  /**
+   * The number of the partner's link. It never changes, because HAProxy remembers for each link what it
+   * has sent.
+   */
   number?: number
   link?: TableLink | undefined
   readonly gone: AbortController
@@ -31,10 +40,16 @@ interface Partner {
 
 /** The pause before the next attempt to link. It doubles while the attempts fail. */
 const RETRY_BACKOFF = { minMs: 20, maxMs: 1_000 }
-/** After this time without a partner's entries, an alert says so, and nothing waits for them any longer. */
+/**
+ * How long this balancer waits for a partner's table entries. Then it raises an alert and stops
+ * waiting.
+ */
 const GRACE_PERIOD_MS = 10_000
 
-/** Keeps a link to each other balancer while HAProxy has such tables. Of two balancers, the one with the lower name opens it. */
+/**
+ * Keeps a link to each other balancer while HAProxy has shared stick tables. In each pair of balancers,
+ * the balancer whose name sorts first opens the link.
+ */
 export class StickTables {
   readonly #deps: StickTablesDeps
   readonly #partners = new Map<string, Partner>()
@@ -59,7 +74,10 @@ export class StickTables {
     }
   }
 
-  /** Returns the balancers whose entries this one still waits for, as after a start. It waits at most 10 s. */
+  /**
+   * Returns the balancers whose table entries this balancer is still waiting for, for example after its
+   * start. It waits at most 10 s for each.
+   */
   learningFrom(): string[] {
     return [...this.#partners]
       .filter(([, partner]) => partner.behindSinceMs !== undefined && !this.#isOverdue(partner))
@@ -123,7 +141,10 @@ export class StickTables {
     return partner && (stream => void this.#link(partner, stream))
   }
 
-  /** Resolves when the link has ended. @returns true if it has worked */
+  /**
+   * Runs a link over `stream`, and resolves when the link has ended.
+   * @returns true if HAProxy has learned the partner's entries over this link
+   */
   async #link(partner: Partner, stream: Duplex): Promise<boolean> {
     const number = partner.number ?? this.#freeNumber()
     if (number === undefined || partner.gone.signal.aborted) {

@@ -2,15 +2,15 @@ import { withoutSecrets } from '../../base/tools/index.ts'
 import { type AgentConfig, balancerSchema } from '../../config/index.ts'
 import { balancerConfigOf } from './balancer-config.ts'
 
-/** Returns the text of a template that the setting `balancer.template` can name. */
+/** Returns the text of a built-in template. The setting `balancer.template` selects it by this name. */
 export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> {
   const { BUILT_IN_TEMPLATES } = await import('../../balancer/haproxy/index.ts')
   return BUILT_IN_TEMPLATES[name]
 }
 
 /**
- * Returns everything that a template can use with this configuration, except secrets. The member
- * `example` stands for those of the ring.
+ * Returns all values that a template can use with this configuration, except secrets. A sample member
+ * named `example` replaces the real members of the ring.
  */
 export async function templateValues(config: AgentConfig): Promise<unknown> {
   const { exampleData, findWorkerUser } = await import('../../balancer/haproxy/index.ts')

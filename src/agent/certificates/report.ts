@@ -12,18 +12,21 @@ import { otherBalancers } from '../../cluster/tags/index.ts'
 interface ReportDeps {
   readonly clock: Clock
   readonly serf: GossipBackend
-  /** False without a ring key or a balancer key. */
+  /**
+   * True if this node can exchange certificates with other balancers. That needs a ring key and a
+   * balancer key.
+   */
   readonly canShare: boolean
   readonly stateDir: string
-  /** Both are undefined if this node is not a balancer. */
+  /** `certificates` and `balancing` are undefined if this node is not a balancer. */
   readonly certificates: Certificates | undefined
   readonly balancing: { readonly balancer: Balancer } | undefined
 }
 
 const WARN_BEFORE_MS = 14 * 86_400_000
 /**
- * The smallest difference of clocks that is reported. A smaller one does not matter for certificates, and a
- * late answer can look like one.
+ * The smallest difference between two balancers' clocks that is reported. A smaller difference does not
+ * matter for certificates, and it may be caused only by a slow answer.
  */
 const CLOCK_DIFFERENCE_MS_MIN = 5 * 60_000
 
@@ -75,7 +78,10 @@ export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
   return [...alerts, ...alertsAboutOthers(deps)]
 }
 
-/** Finds a clock that differs, and a certificate that has expired on a balancer whose agent is silent. */
+/**
+ * Returns two kinds of alerts about other balancers: their clock differs from this balancer's clock, or
+ * their agent does not answer and one of their certificates has expired.
+ */
 function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
   const node = deps.serf.local().name
   const nowMs = deps.clock.wallMs() - clockAheadMs(deps)
@@ -96,14 +102,20 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
   )
 }
 
-/** Returns how far this balancer's clock is ahead of all others that answer. 0 if one of them agrees with it. */
+/**
+ * Returns by how much this balancer's clock is at least ahead of every other balancer that answers.
+ * Returns 0 if that is less than `CLOCK_DIFFERENCE_MS_MIN`.
+ */
 function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
   const answering = otherBalancersKnown(deps).filter(([, { isSilent }]) => !isSilent)
   const aheadMs = Math.min(...answering.map(([, known]) => known.aheadMs))
   return answering.length > 0 && aheadMs >= CLOCK_DIFFERENCE_MS_MIN ? aheadMs : 0
 }
 
-/** A balancer that has left has stopped its HAProxy. */
+/**
+ * Returns the last known state of the other balancers that are alive or have failed. A balancer that
+ * has left the ring is omitted, because it has stopped its HAProxy.
+ */
 function otherBalancersKnown({ certificates, serf }: Pick<ReportDeps, 'certificates' | 'serf'>) {
   const mayServe = (balancer: string) =>
     serf.members().some(({ name, status }) => name === balancer && ['alive', 'failed'].includes(status))
@@ -120,7 +132,10 @@ function managedMessage(status: CertificateStatus, nowMs: number): CertificateMe
   return { code, until: isoOf(endsAtMs), renewal: isoOf(renewAtMs), ...common }
 }
 
-/** Warns two weeks before the end. A short-lived certificate warns only in the last sixth of its lifetime. */
+/**
+ * Returns an alert code if a certificate has expired or expires soon. Soon means within two weeks, or
+ * within the last sixth of its lifetime if that is shorter.
+ */
 function endCode({ startsAtMs, endsAtMs }: { startsAtMs: number; endsAtMs: number }, nowMs: number) {
   if (nowMs >= endsAtMs) return 'certificate-expired'
   const warnBeforeMs = Math.min(WARN_BEFORE_MS, (endsAtMs - startsAtMs) / 6)

@@ -17,7 +17,10 @@ interface CertificatesDeps extends Deps {
 }
 
 const ANSWER_MS_MAX = 5_000
-/** The time limit for a hook. It is long, because a hook waits until all name servers have its record. */
+/**
+ * The time limit for an ACME hook. It is long, because a DNS hook waits until all name servers have its
+ * record.
+ */
 const HOOK_MS_MAX = 600_000
 
 /** Returns the host names for which Muster gets certificates. */
@@ -26,8 +29,9 @@ export function acmeHosts({ frontends }: Pick<BalancerSettings, 'frontends'>): s
 }
 
 /**
- * Makes the files of certificates for HAProxy's start. A new balancer first joins the ring, and copies
- * the certificates of the others. Nothing is ordered before `Certificates.run`.
+ * Creates the certificate files that HAProxy needs to start. A new balancer first joins the ring, and
+ * copies the certificates from the other balancers. No certificate is ordered before
+ * `Certificates.run`.
  * @throws the system's error if a file cannot be read
  */
 export async function startCertificates(

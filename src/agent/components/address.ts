@@ -18,7 +18,10 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { StickTables } from '../balancer/stick-tables.ts'
 import type { NodeContext } from './context.ts'
 
-/** The time limit for a report, which usually takes under 250 ms. Then the question is repeated on a new connection. */
+/**
+ * The time limit for another balancer's address report, which usually takes under 250 ms. After a
+ * timeout, the request is repeated on a new connection.
+ */
 const REPORT_MS_MAX = 1_500
 
 interface Claim {
@@ -26,7 +29,11 @@ interface Claim {
   readonly ips: readonly string[]
 }
 
-/** An active balancer tells the silent ones its addresses. The query has no answer, because none could pass the cut. */
+/**
+ * The gossip query in which an active balancer announces its shared addresses to the balancers that do
+ * not answer it. The query has no answer, because the direct connection is broken and no answer would
+ * arrive.
+ */
 const CLAIM_CALL: Call<Claim, never> = {
   name: 'address-claim',
   request: z.object({ balancer: z.string(), ips: z.array(z.string()) }),
@@ -139,8 +146,8 @@ function healthOf(
 }
 
 /**
- * Ends keep-alive connections by a reload: the old worker closes each one with its next answer. That needs
- * no line in a template.
+ * Ends keep-alive connections by reloading HAProxy. The old worker closes each connection after its
+ * next response. This method needs no special line in a template.
  */
 async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Promise<boolean> {
   try {
@@ -154,7 +161,10 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
   }
 }
 
-/** Logs each move, and each problem when it begins. The event log gets all that changes the active balancers. */
+/**
+ * Logs each move of a shared address, and each problem when it begins. Moves also go to the event log,
+ * and so do the problems of two active balancers or none.
+ */
 function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeContext): void {
   const log = componentLog(agentLog, 'address')
   const record = (why: AddressMessage & { readonly ip: string }) =>
@@ -180,7 +190,10 @@ function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeCo
   )
 }
 
-/** The end of two active balancers is news. The time since then is not. */
+/**
+ * Returns a key that identifies a problem, so that it is logged only once. The key changes when a
+ * conflict of two active balancers ends (`agoMs` > 0), but not while `agoMs` grows.
+ */
 function keyOf(problem: AddressProblem): string {
   return JSON.stringify('agoMs' in problem ? { ...problem, agoMs: Math.sign(problem.agoMs) } : problem)
 }

@@ -21,7 +21,7 @@ export interface BalancerParts {
   readonly certificateMessages: () => readonly CertificateMessage[]
 }
 
-/** Refuses a balancer that cannot start, before any service is started. */
+/** Throws if the balancer cannot start. This check runs before any service is started. */
 export function checkBalancer({ config, clock, log }: HostContext): Promise<void> {
   return checkBalancing(config, { clock, log: componentLog(log, 'balancer') })
 }
@@ -69,7 +69,10 @@ export async function startBalancer(
   }
 }
 
-/** Shares the stick tables with the other balancers. @returns undefined if this node is not a balancer */
+/**
+ * Shares the stick tables with the other balancers.
+ * @returns undefined if this node is not a balancer
+ */
 export async function shareStickTables(
   { config, clock, log, serf, peers, scope, components }: NodeContext,
   balancing: Balancing | undefined,

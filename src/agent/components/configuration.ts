@@ -10,7 +10,8 @@ import { startWatching } from '../apply/watching.ts'
 
 /**
  * Lets operators plan, apply and roll back a configuration.
- * @param loaded the configuration as the files have it. It is kept for an agent that finds them broken
+ * @param loaded the configuration as it was read from the files. A copy is saved, which a later agent
+ *   uses if the files are broken
  */
 export async function manageConfiguration(
   node: NewNode,
@@ -40,7 +41,7 @@ export async function manageConfiguration(
   return configuring
 }
 
-/** Applies changed files by itself, if `balancer.watch` asks for that. */
+/** Applies changed configuration files automatically, if `balancer.watch` is set. */
 export function watchConfiguration(node: NewNode, configuring: Configuring): void {
   startWatching(configuring, node, node.scope)
 }

@@ -12,29 +12,29 @@ import type { StartupAbort } from '../services/services.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 
-/** The things that the agent gets from its process. */
+/** The dependencies that the process passes to the agent. */
 export interface AgentDeps extends Deps {
   readonly log: AgentLog & OwnLog
   readonly pid: number
   /** Reads files, environment and flags again. @throws ConfigError */
   readonly readConfig: () => AgentConfig
   readonly startupAbort: StartupAbort
-  /** Gets the output of the main service. */
+  /** Is called with each line that the main service prints. */
   readonly printOutput: (line: string) => void
 }
 
-/** The things that the first components can use. */
+/** The context for the components that start before gossip. */
 export interface HostContext extends AgentDeps {
   /** The configuration at the start. */
   readonly config: AgentConfig
-  /** Owns all that is started, and releases it in reverse order. */
+  /** Owns everything that is started, and releases it in reverse order. */
   readonly scope: Scope
   /** Aborts the start. */
   readonly signal: AbortSignal
   readonly components: Components
 }
 
-/** The things that a component can use as soon as this host is a node of the ring. */
+/** The context for the components that start after gossip, when this host is a node of the ring. */
 export interface NodeContext extends HostContext {
   /** The name of this node. */
   readonly node: string
@@ -42,7 +42,10 @@ export interface NodeContext extends HostContext {
   readonly eventLogWriter: EventLogWriter
   readonly supervisor: Supervisor
   readonly serf: GossipBackend
-  /** The same object as `serf`. Undefined if a real Serf agent does the gossip. */
+  /**
+   * Muster's own gossip, which is the same object as `serf`. Undefined if a real Serf agent does the
+   * gossip.
+   */
   readonly gossip: Serf | undefined
   readonly peers: Peers
   readonly state: SharedState

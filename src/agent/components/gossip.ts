@@ -18,7 +18,7 @@ import { announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 /** A node that has just begun to gossip. */
 export interface NewNode extends NodeContext {
   readonly tags: NodeTags
-  /** The tags of the node's first message. */
+  /** The tags with which the node has started to gossip. */
   readonly firstTags: Record<string, string>
   /** Returns the events since the start of gossip, and stops collecting them. */
   readonly earlyEvents: () => SerfEvent[]
@@ -38,7 +38,9 @@ export function createTags({ config, log }: HostContext, supervisor: Supervisor)
   return tags
 }
 
-/** Makes this host a node. It knows no other member before `joinRing`. */
+/**
+ * Starts gossip, which makes this host a node. `joinRing` later connects the node to the other members.
+ */
 export async function startGossip(
   host: HostContext,
   eventLogWriter: EventLogWriter,
@@ -90,7 +92,7 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
   scope.defer(supervisor.onChange(() => void tags.announce()))
 }
 
-/** Gives the ring's events to the handler scripts and to the API. */
+/** Passes the ring's events to the event handler scripts and to `GET /v1/events`. */
 export function handleEvents(node: NewNode): EventHandlers {
   const { config, clock, log, serf, scope, components } = node
   const events = new RecentSerfEvents(clock)
@@ -99,7 +101,10 @@ export function handleEvents(node: NewNode): EventHandlers {
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
 }
 
-/** Answers Serf's RPC. A real Serf agent does that itself. */
+/**
+ * Starts the server for Serf's RPC. It is not started if a real Serf agent does the gossip, because
+ * that agent has its own.
+ */
 export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
   const { config, gossip, scope, signal, components } = node
   components.add({ alerts: () => rpcAlerts(config) })

@@ -10,7 +10,10 @@ import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
 import type { Shipping } from './shipping.ts'
 
-/** Checks the configuration, and that no other agent uses the directories. */
+/**
+ * Logs the configuration's warnings, and checks that the tags fit. Then claims the agent's directories,
+ * so that no other agent uses them.
+ */
 export async function claimHost(host: HostContext): Promise<void> {
   const { config, clock, log, scope, signal, components } = host
   const { state_dir } = config
@@ -24,14 +27,19 @@ export async function claimHost(host: HostContext): Promise<void> {
   })
 }
 
-/** Opens the event log. Its last record says how the agent has ended. */
+/**
+ * Opens the event log. When the agent ends, a last record says whether it has stopped or handed over.
+ */
 export async function startEventLog(host: HostContext): Promise<EventLogWriter> {
   const writer = await startEventLogWriter(host.config, host, host.scope)
   host.components.add({ stop: how => writer.recordAtEnd(how === 'stop' ? 'stopped' : 'handed over') })
   return writer
 }
 
-/** Opens the API's socket and addresses. Until `openApi`, they answer that the agent is starting. */
+/**
+ * Opens the API's socket and addresses. Until `Components.openApi` is called, the API answers that the
+ * agent is starting.
+ */
 export async function listenForApiAndDashboard(
   host: HostContext,
   { eventLog }: EventLogWriter,
@@ -43,7 +51,10 @@ export async function listenForApiAndDashboard(
   return await Dashboard.start(config, deps, scope)
 }
 
-/** Starts or adopts the services. This comes before gossip, so the first message lists the ready ones. */
+/**
+ * Starts or adopts the services. This runs before gossip starts, so the node's first tags already list
+ * the ready services.
+ */
 export async function superviseServices(
   host: HostContext,
   writer: EventLogWriter,

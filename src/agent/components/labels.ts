@@ -15,7 +15,10 @@ import type { Balancing } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Finds the containers with labels. This comes before gossip, so the first message lists them. */
+/**
+ * Finds the containers with labels. This runs before gossip starts, so the node's first tags already
+ * list them.
+ */
 export async function findContainers(
   host: HostContext,
   tags: NodeTags,
@@ -26,7 +29,10 @@ export async function findContainers(
   return containers
 }
 
-/** Makes the provider for containers with labels. It begins with the routes of the previous agent. */
+/**
+ * Creates the provider for containers with labels. On a balancer, it starts with the routes that the
+ * previous agent has saved.
+ */
 export async function createDockerProvider(
   node: NodeContext,
   containers: ContainerWatcher | undefined,
@@ -64,7 +70,10 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   announce()
 }
 
-/** Changes this node's balancer, if it has one, when labels ask for other routes. */
+/**
+ * Reconfigures this node's balancer whenever the routes in container labels change. Does nothing on
+ * other nodes.
+ */
 export function followLabelRoutes(
   node: NodeContext,
   {

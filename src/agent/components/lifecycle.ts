@@ -8,7 +8,7 @@ import type { NodeContext } from './context.ts'
 const HANDOVER_ENDS_CONTAINER =
   'nothing was done: this agent is the main process of a container, which would end with it. Restart the container instead'
 
-/** Makes the object that signals and commands use to end this agent. */
+/** Creates the `Agent` object. Signals and commands use it to end this agent. */
 export function createAgent(
   node: NodeContext,
   parts: { services: HostServices; configuring: Configuring },

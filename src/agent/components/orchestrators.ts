@@ -10,7 +10,10 @@ import {
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Lets somebody else run the replicas of each pool that has `scale`, if this node is a balancer. */
+/**
+ * Lets an orchestrator or `scale.command` run the replicas of each pool that has `scale`. Does nothing
+ * unless this node is a balancer.
+ */
 export async function callOrchestrators(
   node: NewNode,
   parts: {

@@ -10,7 +10,7 @@ import { hostsOf } from '../../cluster/tags/index.ts'
 import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 
-/** Keeps the numbers that operators have set with `muster scale`. */
+/** Creates the store for the replica counts that operators have set with `muster scale`. */
 export function keepOverrides(node: NewNode): Overrides {
   return new Overrides(scaledNamesIn(node.config), node, node.scope)
 }
@@ -21,7 +21,10 @@ interface ReplicaParts {
   readonly scheduler: Scheduler
 }
 
-/** Lets operators see the numbers of replicas, and set them by hand. The event log gets each change of a number. */
+/**
+ * Lets operators see the replica counts and set them by hand. Records each change of a count in the
+ * event log.
+ */
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
   const { serf, eventLog, scope, components } = node
   const demands = scaling && (() => scaling.demands())

@@ -12,8 +12,9 @@ import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
- * Starts the providers of this node's balancer. Those that a pool names in `from` are in `STARTERS`.
- * @param others more providers for the servers of members, beside gossip
+ * Starts the providers of this node's balancer. `STARTERS` lists the providers that a pool can name in
+ * `from`.
+ * @param others more providers that list the servers of members, in addition to `GossipProvider`
  * @returns undefined if this node is not a balancer
  */
 export async function startProviders(

@@ -7,7 +7,10 @@ import type { HostServices } from '../services/services.ts'
 import type { NewNode } from './gossip.ts'
 import { registryAccessOf } from './providers.ts'
 
-/** Announces the services that have `register`. Until there is one, it loads nothing and does no work. */
+/**
+ * Announces the services that have the setting `register` in their registries. The code for registries
+ * is loaded only when the first such service appears.
+ */
 export function registerServices(
   node: NewNode,
   { services, configuring }: { readonly services: HostServices; readonly configuring: Configuring },

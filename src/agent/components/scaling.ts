@@ -14,7 +14,8 @@ interface ScalingParts {
 }
 
 /**
- * A host tells how full its replicas are, and a balancer says how many the traffic needs.
+ * Starts autoscaling. Every host reports how busy its replicas are. A balancer also calculates how many
+ * replicas the traffic needs.
  * @returns undefined if this node is not a balancer
  */
 export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | undefined {

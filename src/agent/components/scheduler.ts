@@ -34,7 +34,10 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
   return scheduler
 }
 
-/** Tells the hosts of replicas which of them this balancer has lost. That is quicker than gossip. */
+/**
+ * Tells the hosts that run replicas which replicas this balancer has lost or found broken. So they
+ * learn it sooner than from gossip's failure detection.
+ */
 export function reportLostHosts(node: NewNode, balancing: Balancing | undefined): void {
   if (balancing === undefined) return
   const { balancer } = balancing

@@ -23,7 +23,7 @@ import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
 const KILL_RECORDS_MAX = 1_000
 
-/** Lets operators restart this host's services, and read their logs and their use of the host. */
+/** Lets operators restart this host's services, read their logs, and see their resource usage. */
 export function manageServices(
   node: NewNode,
   {
@@ -71,8 +71,8 @@ export function manageServices(
 }
 
 /**
- * Follows the stops that ended with a kill. It also reads the event log, because services are often killed
- * when an agent stops.
+ * Tracks the services that had to be killed when they were stopped. Also reads earlier kills from the
+ * event log, because services are often killed while an agent stops.
  */
 function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext): KilledStops {
   const kills = new KilledStops()
@@ -88,7 +88,10 @@ function followKilledStops({ clock, supervisor, eventLog, scope }: NodeContext):
   return kills
 }
 
-/** Lets operators take servers out of traffic on all balancers, and the shared addresses from a balancer. */
+/**
+ * Lets operators drain servers on all balancers. Draining a balancer also moves its shared addresses
+ * away.
+ */
 export function manageDrains(
   node: NodeContext,
   balancing: Balancing | undefined,
@@ -133,7 +136,9 @@ export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys>
   return reported
 }
 
-/** Replaces the services that an earlier agent has started with other settings, as soon as that is safe. */
+/**
+ * Replaces the services that an earlier agent has started with other settings, as soon as that is safe.
+ */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
   replaceOutdated(node.config.cluster, services, node, node.scope)
 }
@@ -143,7 +148,10 @@ export function enforceMemoryLimits(node: NodeContext): void {
   node.scope.run(signal => watchMemoryLimits({ ...node, measureMemory }, signal))
 }
 
-/** Ends the agent when its main service has ended for good. Then a container ends, too. */
+/**
+ * Ends the agent when its main service has ended permanently. If the agent runs in a container, the
+ * container ends too.
+ */
 export function endWithMainService({ config, supervisor }: NodeContext, agent: Agent): void {
   if (config.mainService === undefined) return
   const endIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {

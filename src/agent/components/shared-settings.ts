@@ -5,14 +5,21 @@ import type { Configuring } from '../apply/configuring.ts'
 import type { Generations } from '../apply/generations.ts'
 import type { NodeContext } from './context.ts'
 
-/** `muster doctor` must not wait long for a frozen balancer. */
+/**
+ * The time limit for another balancer's answer. It is short, so that `muster doctor` does not wait long
+ * for a frozen balancer.
+ */
 const ANSWER_MS_MAX = 2_000
-/** Any member can claim the role of a balancer. */
+/**
+ * The maximum number of balancers that are asked. The limit is needed, because any member can claim to
+ * be a balancer.
+ */
 const BALANCERS_ASKED_MAX = 16
 
 /**
- * Tells this balancer's settings to those who have the balancer key.
- * @returns a function that asks the other balancers, and warns of those with other settings
+ * Serves this balancer's settings to callers that have the balancer key.
+ * @returns a function that asks the other balancers, and returns an alert for each balancer whose
+ *   settings differ
  */
 export function shareSettings(
   { serf, peers, components }: NodeContext,

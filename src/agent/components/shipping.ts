@@ -18,14 +18,18 @@ interface Settings {
   readonly accessLog: CompleteBalancerSettings['access_log'] | undefined
 }
 
-/** The time for the last lines. A host keeps the rest for its next agent, but a container may be removed. */
+/**
+ * The maximum time to ship the remaining log lines when the agent stops. A host keeps unsent lines for
+ * its next agent. A container gets more time, because it may be removed together with these lines.
+ */
 const LAST_LINES_MS_MAX = { host: 5_000, container: 30_000 }
-/** Docker kills a container so long after SIGTERM, unless it is told another time. */
+/** Docker's default time between SIGTERM and SIGKILL when it stops a container. */
 const DOCKER_STOP_MS = 10_000
 
 /**
- * Prepares `log.ship` and the copy of `balancer.access_log`. This comes before the services, so that no line is deleted that a sink lacks.
- * And so it ends after them, and after the event log.
+ * Prepares log shipping: `log.ship` and the copy of `balancer.access_log`. Shipping is prepared before
+ * the services start, so that no line is deleted before every sink has received it. Parts end in
+ * reverse order, so shipping ends after the services and after the event log.
  */
 export async function prepareShipping(host: HostContext): Promise<Shipping> {
   const shipping = new Shipping(host)
@@ -41,7 +45,9 @@ export class Shipping {
   #shipper: Shipper | undefined
   #logs: HostLogs | undefined
   #stopBeganMs: number | undefined
-  /** This signal exists if the host stops, and not only the agent. */
+  /**
+   * The signal that a second `stop` aborts. Set only if the whole host stops, and not for a handover.
+   */
   #forcedStop: AbortSignal | undefined
 
   constructor(host: HostContext) {
@@ -51,7 +57,7 @@ export class Shipping {
 
   readonly keptLines: KeptLines = (path, generation) => this.#shipper?.keptLines(path, generation)
 
-  /** Returns how each sink of `log.ship` is doing. */
+  /** Returns the status of each sink of `log.ship`. */
   status(): SinkStatus[] {
     return this.#shipper?.status().filter(({ sink }) => sink in this.#settings.log.ship) ?? []
   }
@@ -73,7 +79,10 @@ export class Shipping {
     await this.#shipper?.configure(settings)
   }
 
-  /** Begins to send. Call it after all components that can delay a stop, so that it hears of a stop first. */
+  /**
+   * Starts to send logs. Call this after adding all components that can delay a stop. The newest
+   * component is notified first, so shipping then learns when the stop really began.
+   */
   async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
     const { components, clock, eventLog } = node
     components.add({
@@ -107,7 +116,10 @@ function accessLogTarget({ log, accessLog }: Settings): ShippingSettings['access
     : { path: accessLog }
 }
 
-/** Returns the time for the last lines. The last twentieth of the whole stop is kept for the end of the process. */
+/**
+ * Returns how long the stopping agent may spend on shipping the remaining log lines. The last 5 % of
+ * the time limit for the whole stop is reserved for the process to exit.
+ */
 export function lastLinesMs(
   elapsedMs: number,
   stopMsMax: number | undefined,

@@ -4,7 +4,9 @@ import type { NodeTags } from '../../host/announce/index.ts'
 import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import type { NodeContext } from './context.ts'
 
-/** Loads this node's copy of the state that all hosts share, and keeps it equal to the others. */
+/**
+ * Loads this node's copy of the shared state, and keeps it in sync with the copies on the other hosts.
+ */
 export async function shareState(
   node: Omit<NodeContext, 'state'> & { readonly tags: NodeTags },
 ): Promise<SharedState> {

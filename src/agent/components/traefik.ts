@@ -6,7 +6,10 @@ import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.
 import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
 import type { NodeContext } from './context.ts'
 
-/** Serves the ring's servers to Traefik, and tells stopping services whether Traefik still has them. */
+/**
+ * Serves the list of the ring's servers to Traefik. Also tells a stopping service whether Traefik still
+ * uses it.
+ */
 export async function feedTraefik(node: NodeContext): Promise<void> {
   const { config, clock, serf, gossip, peers, scope, components } = node
   const { api, cluster, balancer } = config

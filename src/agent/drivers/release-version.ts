@@ -7,12 +7,17 @@ const FILE_BYTES_MAX = 256 * 1024
 const NUMBER = /^v?\d{1,9}(?:\.\d{1,9}){1,3}(?:[-+][\w.+-]{1,20})?$/
 const COMMIT = /^[\da-f]{40}$/
 const BRANCH = /^ref: (refs\/heads(?:\/\w[\w.-]*){1,4})$/
-/** The start of a process is known to about a second. */
+/**
+ * The tolerance for comparing a file's change time with the start of a process. That start time is only
+ * accurate to about a second.
+ */
 const SLACK_MS = 2_000
 
 /**
- * Returns, for example, `1.4.2 (3f9c2ab)`. A service can write these files, so only a number or a commit is taken.
- * @param startedAtMs a file that has changed since then does not tell what runs
+ * Returns the version of the program in `directory`, for example `1.4.2 (3f9c2ab)`. Accepts only a
+ * version number or a commit hash, because a service can write any text into these files.
+ * @param startedAtMs when the service started. Files that changed later are ignored, because they do
+ *   not describe the running program
  */
 export async function findVersion(directory: string, startedAtMs: number): Promise<string | undefined> {
   const real = (path: string) => realpath(path).catch(() => '')

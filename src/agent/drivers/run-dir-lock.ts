@@ -14,7 +14,10 @@ class RunDirError extends MusterError {
   readonly code = 'AGENT_RUN_DIR'
 }
 
-/** Others may enter the run directory, but not list it: HAProxy with another `user` has a socket in it. */
+/**
+ * The permissions of the agent's directories. Other users may enter `run_dir`, but not list it. They
+ * must enter it, because HAProxy has a socket there and can run as another `user`.
+ */
 const MODES = { run_dir: 0o711, state_dir: 0o700 } as const
 
 /** Maximum wait for the lock. An earlier agent may still be stopping. */
@@ -48,9 +51,11 @@ export async function lockRunDir(runDir: string, clock: Clock, signal: AbortSign
 }
 
 /**
- * Makes a directory that no other user can write. The agent trusts the sockets, keys and process
- * numbers in it. If the disk fails, does nothing: the parts that write there report that.
- * @throws RunDirError if the directory, or a link to it, belongs to another user than this one or root
+ * Creates a directory, and makes sure that no other user can write to it. The agent trusts the sockets,
+ * keys and pids in it. Disk errors are ignored here, because the parts that write to the directory
+ * report them.
+ * @throws RunDirError if the directory, or a link to it, belongs neither to the agent's user nor to
+ *   root
  */
 export function claimDirectory(setting: keyof typeof MODES, path: string): void {
   let otherUid: number | undefined

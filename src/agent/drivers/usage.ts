@@ -12,20 +12,35 @@ export interface ProcessUsage {
   readonly session: number
   /** Unix time. */
   readonly startedAtMs: number
-  /** Processor time since its start. It includes that of children that have ended. */
+  /**
+   * The CPU time that the process has used since its start, including the time of children that have
+   * ended.
+   */
   readonly cpuMs: number
-  /** Empty unless it was asked for. The cgroup of a container has the container's id in its name. */
+  /**
+   * The content of `/proc/PID/cgroup`. Empty unless `withCgroup` was set. For a container, it contains
+   * the container's id.
+   */
   readonly cgroup: string
 }
 
 /** /proc counts in ticks of 1/100 s on all processors that Node supports. */
 const TICK_MS = 10
-/** The number of processes that are read without a pause, in about 5 ms. Then gossip can run. */
+/**
+ * How many processes are read in one batch, which takes about 5 ms. Between batches, other work such as
+ * gossip can run.
+ */
 const PROCESSES_AT_ONCE = 100
-/** The folder of this agent's cgroup. It has files with limits only in a container. */
+/**
+ * The folder of this agent's cgroup. It contains files with limits only if the agent runs in a
+ * container.
+ */
 const OWN_CGROUP = '/sys/fs/cgroup'
 
-/** Reads the use of all processes of this host from /proc. Other work can run in between. */
+/**
+ * Reads the resource usage of all processes on this host from /proc. Pauses between batches, so other
+ * work can run.
+ */
 export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]> {
   const processes: ProcessUsage[] = []
   const bootMs = Date.now() - uptime() * 1_000
@@ -44,7 +59,10 @@ export async function readProcesses(withCgroup: boolean): Promise<ProcessUsage[]
   return processes
 }
 
-/** Counts anonymous and shared memory, and each page once. Mapped files do not count, because the kernel can drop them. */
+/**
+ * Returns the anonymous and shared memory of these processes. A page that they share is counted once.
+ * Mapped files are not counted, because the kernel can drop them.
+ */
 export function memoryBytesOf(pids: readonly number[], proc = '/proc'): number {
   let [ownKb, sharedKb] = [0, 0]
   for (const pid of pids) {
@@ -57,7 +75,10 @@ export function memoryBytesOf(pids: readonly number[], proc = '/proc'): number {
   return (ownKb + sharedKb) * 1024
 }
 
-/** Returns the directory that a process is in, even if the link to it has changed since. */
+/**
+ * Returns the real working directory of a process, even if a symbolic link to it has changed since the
+ * process started.
+ */
 export function directoryOf(pid: number | 'self'): string | undefined {
   try {
     return readlinkSync(`/proc/${pid}/cwd`)
@@ -66,7 +87,10 @@ export function directoryOf(pid: number | 'self'): string | undefined {
   }
 }
 
-/** Returns the processor time used so far, and the number of cores. A container's limit comes first. */
+/**
+ * Returns the CPU time used so far, and the number of cores. In a container with a CPU limit, both
+ * values describe the container. Otherwise they describe the host.
+ */
 export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonly cores: number } {
   const [quota, period] = readText(`${cgroup}/cpu.max`).split(' ')
   const cores = Number(quota) / Number(period)
@@ -80,7 +104,10 @@ export function readCpu(cgroup = OWN_CGROUP): { readonly usedMs: number; readonl
   return { usedMs, cores: Math.max(1, all.length) }
 }
 
-/** A container's limit comes first. Cached files do not count, because the kernel can drop them. */
+/**
+ * Returns the used and the total memory. In a container with a memory limit, both values describe the
+ * container. Cached files are not counted, because the kernel can drop them.
+ */
 export function readMemory(cgroup = OWN_CGROUP): HostReport['memory'] {
   const limitBytes = Number(readText(`${cgroup}/memory.max`))
   const totalBytes = totalmem()
@@ -91,13 +118,16 @@ export function readMemory(cgroup = OWN_CGROUP): HostReport['memory'] {
   return { usedBytes, totalBytes: limitBytes }
 }
 
-/** Returns undefined if the path is gone, or belongs to another user. */
+/**
+ * Returns the free and total space of the disk with this path. Undefined if the path is gone or belongs
+ * to another user.
+ */
 export async function readDisk(path: string): Promise<HostReport['disk'] | undefined> {
   const disk = await statfs(path).catch(() => undefined)
   return disk && { freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize }
 }
 
-/** True if users besides root have less than 1 MiB left, and less than 1 % of the disk. */
+/** True if the space left for users other than root is below 1 MiB, and also below 1 % of the disk. */
 export function isDiskFull(path: string): boolean {
   try {
     const { bavail, blocks, bsize } = statfsSync(path)

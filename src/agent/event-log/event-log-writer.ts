@@ -225,7 +225,10 @@ function differences(recorded: readonly PoolServer[], current: readonly CurrentS
   return [...removals, ...changes]
 }
 
-/** Changes the state `down` to `ready` for the event log: failed checks have their own records. */
+/**
+ * Converts a server's status for the event log. The state `down` becomes `ready`, because failed checks
+ * have their own records.
+ */
 function toCurrentServer(
   pool: string,
   { name, ip, port, state, weight, reason }: ServerStatus,

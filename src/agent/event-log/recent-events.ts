@@ -7,10 +7,16 @@ import { isOwnQuery } from '../../cluster/peers/index.ts'
 const EVENTS_MAX = 4096
 const BYTES_MAX = 4 * 1024 * 1024
 const PAGE_EVENTS_MAX = 512
-/** First index = start time in ms × this number. So indexes also grow across restarts. */
+/**
+ * The first event's index is the start time in ms, multiplied by this number. So indexes keep growing
+ * across restarts.
+ */
 const INDEX_PER_MS = 1000
 
-/** The latest Serf events. A client continues after the index of its last event. */
+/**
+ * Keeps the latest Serf events, each with an index. A client asks for the events after the last index
+ * that it has seen.
+ */
 export class RecentSerfEvents {
   readonly #clock: Clock
   readonly #entries: { readonly report: EventReport; readonly bytes: number }[] = []

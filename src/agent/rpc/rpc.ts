@@ -22,7 +22,7 @@ import type { AgentConfig } from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { runtimeFacts } from './drivers/runtime-facts.ts'
 
-/** Serf's command `monitor` shows the `lines`. */
+/** The agent's log. Its `lines` are what Serf's command `monitor` shows. */
 export type AgentLog = Log & { readonly lines?: RpcLogSource }
 
 interface RpcDeps {
@@ -48,12 +48,15 @@ export async function startRpc(
   if (bind !== false) scope.use(await startRpcServer({ bind, authKey }, serverDeps, signal))
 }
 
-/** Warns if each local user can use Serf's RPC, because it listens on TCP without a key. */
+/**
+ * Returns an alert if Serf's RPC listens on TCP without a key, because then every local user can use
+ * it.
+ */
 export function rpcAlerts({ cluster: { rpc, rpc_auth } }: AgentConfig): RaisedAlert[] {
   return rpc === false || rpc_auth ? [] : [{ code: 'rpc-open', address: formatAddress(rpc) }]
 }
 
-/** Stands for the user in the event log, because Serf's RPC sends no user name. */
+/** The user name that the event log records for RPC commands. Serf's RPC sends no user name. */
 const ACTOR = 'over RPC'
 
 /**

@@ -22,7 +22,10 @@ interface HostMeterDeps {
   readonly containers?: Pick<ContainerWatcher, 'running'> | undefined
 }
 
-/** A service, with its main process or its container. It has neither while it does not run. */
+/**
+ * A service to measure, with the pid of its main process or the id of its container. Both are undefined
+ * while it is not running.
+ */
 interface Subject extends ServiceUsage {
   readonly pid?: number | undefined
   readonly containerId?: string | undefined
@@ -34,13 +37,21 @@ interface Sample {
   readonly processes: readonly ProcessUsage[]
 }
 
-/** All who ask within this time get the same report, because one report reads all of /proc. */
+/**
+ * How long a report is reused for further requests. A new report is expensive, because it reads all of
+ * /proc.
+ */
 const SHARED_MS = 1_000
-/** The use of the processor is the difference of two samples. An older sample is not used. */
+/**
+ * CPU usage is the difference between two samples. If the previous sample is older than this, two new
+ * samples are taken.
+ */
 const SAMPLE_AGE_MS_MAX = 15_000
 const SECOND_SAMPLE_MS = 300
 
-/** Measures what this host and its services use. Does nothing while nobody asks. */
+/**
+ * Measures the resource usage of this host and its services. Measures only when a report is requested.
+ */
 export class HostMeter {
   readonly #deps: HostMeterDeps
   #last: Sample | undefined
@@ -101,7 +112,9 @@ export async function findProcesses(
   )
 }
 
-/** Returns the memory that counts for the `mem_limit` of each instance. Reads all of /proc. */
+/**
+ * Returns the memory usage of each instance, for comparison with its `mem_limit`. Reads all of /proc.
+ */
 export async function measureMemory(
   services: readonly ServiceStatus[],
 ): Promise<{ instanceId: string; bytes: number }[]> {
@@ -123,7 +136,7 @@ function subjectOf({ name, spec, pid, instance }: ServiceStatus): Subject {
   return { ...known, pid, directory: isInherited ? undefined : directory }
 }
 
-/** The engine takes `latest` for a name without a tag. */
+/** Adds `:latest` to an image name without a tag, as the container engine does. */
 function withTag(image: string): string {
   return /[:@][^/]*$/.test(image) ? image : `${image}:latest`
 }

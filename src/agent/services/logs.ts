@@ -13,13 +13,16 @@ import { ACCESS_LOG, type HostLogs, serviceOf } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
-  /** The balancer of this host, if it is one. It adds the names of members to lines of HAProxy. */
+  /** The balancer of this host, if there is one. It adds the names of members to HAProxy's log lines. */
   readonly balancer: Pick<Balancer, 'readAccessLine' | 'addMemberNames'> | undefined
 }
 
 /** How often a waiting request looks for new lines. One look takes 0.1 ms for each service. */
 const POLL_MS = 100
-/** The time limit for one answer of a search. The client asks for the rest, so no search outlives its client for long. */
+/**
+ * The time limit for one request of a log search. The client then asks for the next part. So a search
+ * ends soon after its client has gone.
+ */
 const SEARCH_MS_MAX = 500
 
 /** Answers `GET /v1/logs`. @throws NotFoundError if there is no such service */
@@ -76,7 +79,10 @@ function readLogPage(
   return { lines: reports, next: formatPositions(next), more }
 }
 
-/** Tells the shipper what the lines of this host mean. They have the same texts as in `muster logs`. */
+/**
+ * Returns the functions with which the log shipper formats this host's log lines and events. The texts
+ * are the same as in `muster logs`.
+ */
 export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'node' | 'eventLog'> {
   return {
     contentOf(log, text) {
@@ -102,7 +108,10 @@ export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'no
   }
 }
 
-/** HAProxy writes lines such as `Proxy http stopped …` there, and also to its own log. Each start adds an empty line. */
+/**
+ * False for the lines in the access log that are not requests. HAProxy adds an empty line at each
+ * start. It also writes lines such as `Proxy http stopped …`, which appear in its own log too.
+ */
 function isShownInAccessLog(line: string): boolean {
   return line !== '' && !line.startsWith('Proxy ')
 }

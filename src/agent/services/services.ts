@@ -35,7 +35,10 @@ import {
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
-/** Aborts the agent's start, and tells what happens to the services that have started. */
+/**
+ * The signals that abort the agent's start, and the choice whether services that have already started
+ * keep running.
+ */
 export interface StartupAbort {
   /** Aborts the start. This also stops the started services, unless `keepsServices` is true. */
   readonly signal: AbortSignal
@@ -120,15 +123,21 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
 
 type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
 
-/** The maximum time that a service waits for its pool's disruption budget. It is less than systemd's limit. */
+/**
+ * The maximum time that a service waits for its pool's disruption budget. It is shorter than systemd's
+ * stop timeout.
+ */
 const BUDGET_WAIT_MS = 60_000
 /**
- * The time in which a repeated request of a deploy does not restart the service again. A deploy repeats it
- * if the answer was lost.
+ * Within this time, a repeated restart request of the same deploy is ignored. A deploy repeats its
+ * request if the answer was lost.
  */
 const REPEAT_MS = 60_000
 
-/** Returns how long a stopping agent waits for other servers. Half of the time for drains is kept for open requests. */
+/**
+ * Returns how long a stopping agent waits for the disruption budget. This is at most half of
+ * `drainMsMax`, so that open requests have the other half to finish.
+ */
 export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
   return Math.min(BUDGET_WAIT_MS, drainMsMax / 2)
 }
@@ -137,7 +146,10 @@ export function budgetWaitMsOf(drainMsMax = Number.POSITIVE_INFINITY): number {
 export class HostServices {
   readonly #deps: HostServicesDeps
   readonly #leavingServices: LeavingServices
-  /** Further drains, such as those of registries. They run beside the drain of the ring. */
+  /**
+   * Additional drains, for example from registries. They run in parallel with the drain on the ring's
+   * balancers.
+   */
   readonly #otherDrains: Drainer['drain'][] = []
   readonly #drainer: Drainer = {
     waitForBudget: (service, signal) => this.#leavingServices.waitForBudget(service, signal),
@@ -148,12 +160,18 @@ export class HostServices {
   }
   /** The last restart of each service that a deploy has asked for. */
   readonly #lastDeploys = new Map<string, { readonly request: RestartRequest; readonly atMs: number }>()
-  /** Maps a service to its canary: the one replica that has the new version of a deploy, until the others follow. */
+  /**
+   * Maps a service to the name of its canary. The canary is the replica that runs a deploy's new
+   * version before the other replicas do.
+   */
   readonly #canaries = new Map<string, string>()
   readonly #scaledRestarts: ScaledRestarts
-  /** The trial of the last change that has replaced working services. */
+  /**
+   * The `Trial` of the last change that replaced working services. It undoes that change if a new
+   * instance fails.
+   */
   #trial: Trial | undefined
-  /** Defined as soon as the agent begins to stop. */
+  /** The time at which all drains must end. Undefined until the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
   constructor(deps: HostServicesDeps) {
@@ -201,7 +219,10 @@ export class HostServices {
     }
   }
 
-  /** A change of `scale` replaces no instance, so the supervisor does not report it. */
+  /**
+   * Describes the changes of the setting `scale`. The supervisor's preview omits them, because they
+   * replace no instance.
+   */
   #scaleChanges(next: readonly ServiceSpec[]): string[] {
     const { supervisor, overrides } = this.#deps
     return next.flatMap(({ name, scale }) => {
@@ -221,7 +242,8 @@ export class HostServices {
   /**
    * Applies a new configuration. The services change in the background, in the order that
    * `supervisor/steps.ts` describes.
-   * @param undo is called if a new instance fails, unless the change replaces or removes no working service
+   * @param undo is called if a new instance fails, but only if the change replaces or removes a working
+   *   service
    * @throws StateDirError, TagsTooLargeError. Then nothing has changed
    */
   change(
@@ -250,7 +272,10 @@ export class HostServices {
     return this.#trial?.isRunning === true
   }
 
-  /** The settings in force. A restart may have read an `env_file` since the last change. */
+  /**
+   * The current settings of the services. They can differ from the last `change`, because a restart
+   * reads `env_file` again.
+   */
   get wanted(): readonly ServiceSpec[] {
     return this.#deps.supervisor.wanted('configuration')
   }
@@ -273,7 +298,10 @@ export class HostServices {
       : undefined
   }
 
-  /** The next rollout must not report the requests that have failed since an earlier one. */
+  /**
+   * Deletes the records of finished drains. Otherwise, the next rollout would report requests that have
+   * failed since an earlier rollout.
+   */
   #forgetDrains(): void {
     const { courses } = this.#leavingServices
     for (const [name, { waitsFor }] of courses) if (waitsFor === undefined) courses.delete(name)
@@ -297,8 +325,9 @@ export class HostServices {
   }
 
   /**
-   * Reads the service's `env_file` again, and begins to replace the running instance. A second call while
-   * the service waits for the disruption budget replaces it at once. With `scale`, it also admits an outdated host again.
+   * Reads the service's `env_file` again, and begins to replace the running instance. If the service is
+   * still waiting for the disruption budget, a second call replaces it at once. For a service with
+   * `scale`, a restart also lets an outdated host run replicas again.
    * @throws NotFoundError, RefusedError
    */
   restart(service: string, request: RestartRequest = {}): void {
@@ -329,7 +358,10 @@ export class HostServices {
     if (deploy !== undefined) this.#lastDeploys.set(service, { request, atMs: clock.nowMs() })
   }
 
-  /** A new variable replaces no instance by itself, because a deploy begins with only one. */
+  /**
+   * Reads the service's `env_file` again. Changed variables do not replace the running instances yet,
+   * because a deploy first restarts only one instance.
+   */
   #readEnvFiles(service: string): void {
     const { supervisor } = this.#deps
     const instances = this.#instancesOf(service)
@@ -346,8 +378,8 @@ export class HostServices {
   }
 
   /**
-   * Chooses the canary's replica. If this host has too few replicas, the canary is one more, and another
-   * host drains one.
+   * Chooses the replica that becomes the canary. If this host has fewer replicas than its share, it
+   * starts an additional replica as the canary, and another host drains one replica.
    */
   async #placeCanary(service: string, last: string | undefined, signal: AbortSignal): Promise<void> {
     const isLastHere = this.#deps.supervisor.replicasOf(service).some(({ name }) => name === last)
@@ -356,7 +388,11 @@ export class HostServices {
     else if (!signal.aborted) this.#restartCanary(service, last)
   }
 
-  /** @param last the canary of a failed deploy. It is taken again, so that a second bad version costs no second replica */
+  /**
+   * Restarts one replica of the service as the canary.
+   * @param last the canary of a failed deploy. It is chosen again, so that a second bad version does
+   *   not break a second replica
+   */
   #restartCanary(service: string, last: string | undefined): void {
     const staying = this.#instancesOf(service).filter(({ isSurplus }) => isSurplus !== true)
     const names = staying.map(({ name }) => name).sort()
@@ -366,25 +402,35 @@ export class HostServices {
     this.#deps.supervisor.restart(canary)
   }
 
-  /** True if the service can have other replicas on this host than a canary. */
+  /** True if this host can have more replicas of the service than the canary alone. */
   hasReplicas(service: string): boolean {
     return this.#templateOf(service) !== undefined || this.#namesOf(service).length > 1
   }
 
-  /** True if a restart leaves the ring with one replica less for a moment. */
+  /**
+   * True if a restart stops the old replica before it starts the new one. The ring then has one replica
+   * less for a moment.
+   */
   stopsFirst(service: string): boolean {
     const template = this.#templateOf(service)
     return template !== undefined && !startsFirst(template) && this.#instancesOf(service).length > 0
   }
 
-  /** Restarts all configured services, one by one. If the agent ends now, the next one does it. */
+  /**
+   * Restarts all configured services, one by one. If the agent ends meanwhile, the next agent continues
+   * the restarts.
+   */
   restartAll(): void {
     const { supervisor } = this.#deps
     const configured = supervisor.services().filter(({ owner }) => owner === 'configuration')
     for (const { name } of configured) supervisor.restart(name)
   }
 
-  /** Tells how far the last change of a service is. During a canary, tells only about that. @throws NotFoundError */
+  /**
+   * Returns the progress of a service's last change. While there is a canary, reports only on the
+   * canary.
+   * @throws NotFoundError
+   */
   rollout(service: string): Promise<RolloutReport> {
     return this.#trial?.services.includes(service)
       ? this.#trial.rollout(service)
@@ -450,12 +496,18 @@ export class HostServices {
     throw new NotFoundError(`${host} has no service ${service}; its services: ${names}`)
   }
 
-  /** Makes each planned stop wait also for others who send requests to the service. */
+  /**
+   * Adds a drain that each planned stop must also wait for. It covers senders of requests other than
+   * the ring's balancers.
+   */
   addDrain(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)
   }
 
-  /** Lets the supervisor replace services that are in traffic, too. It drains them first. */
+  /**
+   * Allows the supervisor to also replace services that are in traffic. The supervisor drains these
+   * services first.
+   */
   allowReplacing(): void {
     this.#deps.supervisor.setDrainer(this.#drainer)
   }
@@ -494,14 +546,20 @@ function isDone({ state }: RolloutReport): boolean {
   return state === 'done'
 }
 
-/** Returns a higher number for an instance that tells more about a rollout. */
+/**
+ * Ranks an instance for the report of a rollout: 3 if it has failed, 2 if it is not ready, 1 if it is
+ * outdated, else 0.
+ */
 function urgencyOf({ difference, failure, successorProblem, state }: ServiceStatus): number {
   if (successorProblem !== undefined || (difference === undefined && failure !== undefined)) return 3
   if (state !== 'ready') return 2
   return difference === undefined ? 0 : 1
 }
 
-/** @param isIdle true if the service has `scale`, and no replica on this host */
+/**
+ * Describes what happens to a service that is removed from the configuration.
+ * @param isIdle true if the service has `scale`, but no replica on this host
+ */
 function removalText(
   name: string,
   before: ServiceSpec | undefined,
@@ -524,17 +582,26 @@ function replacementText(next: ServiceSpec): string {
   return 'the old instance stops first: its port is fixed'
 }
 
-/** Maximum wait for a balancer if there is a join list. All agents may have been restarted at once. */
+/**
+ * The maximum wait for a balancer if this node has a join list. It is long, because all agents may have
+ * restarted at once.
+ */
 const JOIN_WAIT_MS = 20_000
-/** The same without a join list. Other members may still join this node. */
+/**
+ * The maximum wait for a balancer if this node has no join list. Other members may still join this
+ * node.
+ */
 const NO_JOIN_WAIT_MS = 3_000
-/** The wait for the rest of the ring after a join. All members must know the balancer that decides who may stop first. */
+/**
+ * The extra wait after a balancer was found, so that the rest of the ring can join. All members must
+ * know the balancer that decides which service may stop first.
+ */
 const SETTLE_MS = 3_000
 
 /**
- * Allows the supervisor to replace or stop the outdated services of an earlier agent. First
- * waits until the new services have started. If old ones are in traffic, also waits some seconds
- * for another member, because that may be the balancer that must drain them.
+ * Allows the supervisor to replace or stop the outdated services of an earlier agent. First waits until
+ * the new services have started. If adopted services are in traffic, also waits some seconds for a
+ * balancer to appear in the ring, because that balancer must drain them.
  */
 export function replaceOutdated(
   { join }: AgentConfig['cluster'],
@@ -553,8 +620,8 @@ export function replaceOutdated(
 }
 
 /**
- * Resolves soon after this node has found another member and a balancer, at the latest after `waitMs`.
- * Never throws.
+ * Waits up to `waitMs` until this node knows another member and a balancer. If it finds them, waits
+ * `SETTLE_MS` more. Never throws.
  */
 async function untilRingIsBack(
   { serf, clock }: Pick<HostServicesDeps, 'serf' | 'clock'>,

@@ -12,7 +12,7 @@ export interface Certificate {
   readonly renewAtMs: number
 }
 
-/** HAProxy's socket does not take a longer certificate. */
+/** The size limit of a certificate's file. HAProxy's socket does not accept a longer one. */
 export const PEM_BYTES_MAX = 16_000
 
 /** Returns the text of a certificate's file: a comment with the authority, then the chain, then the key. */
@@ -20,7 +20,10 @@ export function pemOf(authority: string, chain: string, key: string): string {
   return `# authority: ${authority}\n${chain.trim()}\n${key.trim()}\n`
 }
 
-/** @returns undefined unless `pem` has an authority, a certificate for `host`, and the key for it */
+/**
+ * Parses the text of a certificate's file.
+ * @returns undefined unless `pem` has an authority, a certificate for `host`, and the matching key
+ */
 export function readCertificate(host: string, pem: string): Certificate | undefined {
   const [, authority] = /^# authority: (\S+)\n/.exec(pem) ?? []
   const leaf = leafOf(pem)
@@ -35,7 +38,7 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
   return { pem, authority, fingerprint: leaf.fingerprint256, startsAtMs, endsAtMs, renewAtMs }
 }
 
-/** Returns the first certificate of a file. Undefined: HAProxy could not load this file. */
+/** Returns the first certificate of a PEM file, or undefined if HAProxy could not load the file. */
 export function leafOf(pem: string): X509Certificate | undefined {
   if (pem.length > PEM_BYTES_MAX) return undefined
   try {
@@ -71,7 +74,10 @@ function chainOf(pem: string): X509Certificate[] {
   return blocks.map(block => new X509Certificate(block))
 }
 
-/** True if `other` should replace `own`. All balancers choose the same one of two certificates. */
+/**
+ * True if another balancer's certificate `other` should replace this balancer's certificate `own`. Given
+ * the same two certificates, all balancers make the same choice.
+ */
 export function shouldReplace(
   other: Certificate,
   own: Certificate | undefined,

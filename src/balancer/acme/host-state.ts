@@ -13,9 +13,12 @@ const SHORT_PAUSE_MS = 15 * MINUTE
  * balancer often cannot reach its own public address, but the authority can.
  */
 const FIRST_WAIT_MS = MINUTE
-/** A pause takes at most this part of the certificate's lifetime. Some certificates last only hours. */
+/** The longest pause, as a fraction of the certificate's lifetime. Some certificates last only hours. */
 const PAUSE_SHARE_MAX = 1 / 20
-/** The balancer that has failed waits longer than the others, because the cause may be on its host. */
+/**
+ * Lengthens the pause of the balancer whose attempt has failed, so that another balancer tries first.
+ * The cause of the failure may be on the first balancer's host.
+ */
 const OWN_PAUSE_FACTOR = 1.1
 const RETRY_AFTER_MS_MAX = 7 * DAY
 
@@ -25,11 +28,13 @@ const RETRY_AFTER_MS_MAX = 7 * DAY
  */
 export class HostState {
   readonly host: string
-  /** The configured `acme.directory`, and the account after a `#`. */
+  /** The configured `acme.directory`, followed by `#` and a short ID of the account. */
   authority: string
   /** The newest certificate. */
   certificate: Certificate | undefined
-  /** The certificate that clients get. It is an older one until HAProxy has taken the newest. */
+  /**
+   * The certificate that HAProxy serves. It is older than `certificate` until HAProxy has loaded that.
+   */
   inForce: Certificate | undefined
   /** True if an operator has run `muster apply` since the last attempt. */
   #isRetryRequested = false
@@ -62,7 +67,7 @@ export class HostState {
     return nowMs >= certificate.renewAtMs || nowMs < certificate.startsAtMs - DAY
   }
 
-  /** Returns the certificate of another balancer, if it should replace the own one. */
+  /** Returns another balancer's certificate, if it should replace this balancer's certificate. */
   newerCertificate({ pem }: SharedHost): Certificate | undefined {
     const isOtherPem = pem !== undefined && pem !== this.certificate?.pem
     const other = isOtherPem ? readCertificate(this.host, pem) : undefined
@@ -70,8 +75,8 @@ export class HostState {
   }
 
   /**
-   * Takes the attempt of another balancer, if it is newer.
-   * @param clockOffsetMs how far this balancer's clock is ahead of the other one's
+   * Adopts the order attempt of another balancer, if it is newer than the attempt that is known here.
+   * @param clockOffsetMs how far this balancer's clock is ahead of the other balancer's clock
    */
   mergeAttempt({ attempt }: SharedHost, clockOffsetMs: number): void {
     if (!this.#isCurrent(attempt) || progressOf(attempt) <= progressOf(this.attempt)) return
@@ -91,7 +96,9 @@ export class HostState {
     this.#selfCheckFailsSinceMs = result.problem && (this.#selfCheckFailsSinceMs ?? nowMs)
   }
 
-  /** An operator may have repaired something. */
+  /**
+   * Shortens the next pause and repeats the self-check, because an operator may have fixed the cause.
+   */
   requestRetry(): void {
     this.#isRetryRequested = true
     this.#selfCheck = undefined
@@ -171,7 +178,10 @@ function isFailedChallenge(problem: OrderProblem | undefined): boolean {
   return problem?.code === 'acme-challenge' || problem?.code === 'acme-blocked'
 }
 
-/** Grows with each attempt, and with its three steps: begun, ordered, failed. */
+/**
+ * Returns a number that orders attempts by their progress. It grows with each attempt, and within an
+ * attempt with each of the three steps: begun, ordered, failed.
+ */
 function progressOf(attempt: OrderAttempt | undefined): number {
   if (attempt === undefined) return 0
   if (attempt.problem !== undefined) return 3 * attempt.count + 2

@@ -23,7 +23,7 @@ export const problemSchema = z.object({
     'acme-disk',
     'acme-not-loaded',
   ]),
-  /** The words of the system, the authority or the hook. For `acme-clock`, the authority's time. */
+  /** The error text of the system, the authority or the hook. For `acme-clock`, the authority's time. */
   detail: z.string().max(DETAIL_LENGTH_MAX),
   /** The address to which the host name points. */
   ip: z.string().max(64).optional(),

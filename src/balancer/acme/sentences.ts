@@ -19,25 +19,28 @@ export interface CertificateMessage {
   readonly code: `certificate-${'valid' | 'missing' | 'not-renewed' | 'expires' | 'expired' | 'unused'}`
   /** The host name, or the path of the user's own file. */
   readonly name: string
-  /** The end of the certificate, and the time of its renewal. In ISO 8601. */
+  /** `until` is the certificate's expiry time, and `renewal` the time of its renewal. In ISO 8601. */
   readonly until?: string
   readonly renewal?: string
   readonly balancers: readonly string[]
   readonly isPending?: boolean
   readonly orderedBy?: string | undefined
-  /** Why there is no newer certificate. `certificate-own`: the user renews this file. */
+  /**
+   * Why there is no newer certificate. The code `certificate-own` means that the file is the user's own,
+   * so Muster does not renew it.
+   */
   readonly also:
     | (CertificateStatus['problem'] & { readonly name: string })
     | { readonly code: 'certificate-own' }
     | undefined
 }
 
-/** The state of a certificate, or a fault that keeps balancers from sharing them. */
+/** An alert about the state of a certificate, or about a fault that stops balancers from sharing it. */
 export type CertificateAlert =
   | CertificateMessage
-  /** Other balancers cannot ask this agent for its certificates. */
+  /** A ring key or balancer key is missing, so other balancers cannot copy this agent's certificates. */
   | { readonly code: 'certificates-without-key' }
-  /** No other balancer has the certificates, and the state directory will get lost. */
+  /** No other balancer has the certificates, and the state directory is on temporary storage. */
   | {
       readonly code: 'certificates-not-kept'
       readonly stateDir: string
@@ -52,7 +55,7 @@ export type CertificateAlert =
       readonly behind: string
       readonly differenceMs: number
     }
-  /** The agent of `balancer` does not answer, and the last certificate that it had for `host` has ended. */
+  /** The agent of `balancer` does not answer, and its last known certificate for `host` has expired. */
   | {
       readonly code: 'certificate-stale'
       readonly balancer: string

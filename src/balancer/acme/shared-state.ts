@@ -1,4 +1,4 @@
-/** The data that balancers save, and tell each other. It contains private keys. */
+/** The data about certificates that balancers save and exchange. It contains private keys. */
 import * as z from 'zod'
 import { PEM_BYTES_MAX } from './certificate.ts'
 import { problemSchema } from './problem.ts'
@@ -11,7 +11,7 @@ export const attemptSchema = z.object({
   replaces: z.string().max(100).optional(),
   /** The first attempt is 1. The count begins again with another authority, and after a success. */
   count: z.int().min(1),
-  /** The name of the balancer. */
+  /** The name of the balancer that made the attempt. */
   by: z.string().max(128),
   /** The time at which the attempt began. After a failure: the time at which it failed. In ms since 1970. */
   atMs: z.number(),
@@ -19,7 +19,7 @@ export const attemptSchema = z.object({
   hadFailedSelfCheck: z.boolean(),
   /** The order at the authority, and the private key for it. The next attempt continues it. */
   order: z.object({ url: z.string().max(1_000), key: z.string().max(1_000) }).optional(),
-  /** Undefined while the attempt runs, or if its agent has ended meanwhile. */
+  /** Why the attempt has failed. Undefined while it runs, or if its agent has stopped in the middle. */
   problem: problemSchema.optional(),
   /** The pause that the authority has demanded (`Retry-After`). */
   retryAfterMs: z.number().min(0).optional(),
@@ -34,14 +34,19 @@ const sharedHostSchema = z.object({
   // A newer version can have other problems. Its certificates are still good.
   attempt: attemptSchema.optional().catch(undefined),
 })
-/** The things that one balancer knows about the certificate of one host name. */
+/** The certificate and the last order attempt that one balancer has for one host name. */
 export type SharedHost = z.output<typeof sharedHostSchema>
 
 /** The answer to `GET /v1/certificates`. */
 export const sharedStateSchema = z.object({
-  /** The sender. A member without the balancer key can pass a question on, even to the asker. */
+  /**
+   * The name of the balancer that answers. The receiver checks it, because a member without the balancer
+   * key can forward a request, even back to the balancer that asks.
+   */
   node: z.string(),
-  /** The sender's wall clock. The receiver corrects the times of attempts by the difference. */
+  /**
+   * The sender's wall clock time. The receiver uses it to convert the times of attempts to its clock.
+   */
   nowMs: z.number(),
   /** The host name for which the sender orders now, or wants to. */
   ordering: z.string().optional(),

@@ -14,12 +14,15 @@ import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'
 
-/** The most balancers that are asked. Each knows all addresses, but one is not enough: it may be dead, or share no address. */
+/**
+ * The limit of balancers that are asked for the shared addresses. Each balancer knows all addresses, but
+ * asking only one is not enough: it may be dead, or share no address.
+ */
 const BALANCERS_ASKED_MAX = 4
 
 /**
  * Asks balancers for the shared addresses.
- * @throws NotFoundError if none has told an address, and one has not answered
+ * @throws NotFoundError if no balancer has returned an address, and at least one has not answered
  */
 export async function askForAddresses(serf: GossipBackend, peers: Peers): Promise<AddressList> {
   const failures: string[] = []

@@ -54,8 +54,8 @@ interface BalancerDrainsDeps {
  */
 const ALL_DRAINED_MS = 5_000
 /**
- * A sticky pool binds clients to a server. Such a client may send its next request soon, so the
- * server counts as in use for this long after a request.
+ * A server of a sticky pool counts as in use for this long after a request. The pool binds clients to
+ * the server, and a bound client may send its next request soon.
  */
 const STICKY_CLIENTS_MS = 5_000
 const REFRESH_MS = 1_000
@@ -63,7 +63,7 @@ const REFRESH_MS = 1_000
 type ServerUse = Pick<OwnDrain, 'sessions' | 'oldestMs' | 'getsNewClients' | 'hasStickyClients'> &
   Pick<ServiceDrainAnswer, 'quietMs' | 'tunnels'>
 
-/** Applies the operators' drains on this balancer, and tells how far they are. */
+/** Applies the operators' drains on this balancer, and reports their progress. */
 export class BalancerDrains {
   readonly #deps: BalancerDrainsDeps
   readonly #balancer: BalancerForDrains
@@ -104,7 +104,7 @@ export class BalancerDrains {
     }
   }
 
-  /** Returns the handlers that `OperatorDrains` asks, from any node. */
+  /** Returns the API handlers that `OperatorDrains` calls. The calls can come from any node. */
   handlers(): Partial<Handlers> {
     return {
       'GET /v1/own-drain': target => this.#answerOperator(target),
@@ -112,7 +112,10 @@ export class BalancerDrains {
     }
   }
 
-  /** Lets operators drain a balancer that shares addresses. The addresses start later, because they follow the drains. */
+  /**
+   * Sets the shared addresses, so that operators can drain a balancer that has some. They are not a
+   * constructor argument, because they depend on the drains and so start later.
+   */
   setAddresses(addresses: AddressesForDrains): void {
     this.#addresses = addresses
   }
@@ -146,7 +149,7 @@ export class BalancerDrains {
     })
   }
 
-  /** Explains the drain of a server, also if it is suspended. */
+  /** Returns the reason for a server's drain, even if that drain is suspended. */
   reasonFor(server: NamedServer): Reason | undefined {
     const effectiveDrain = this.#effectiveDrainOf(server)
     const record = effectiveDrain ?? this.active().find(drain => appliesTo(drain, server))
@@ -171,7 +174,10 @@ export class BalancerDrains {
     )
   }
 
-  /** True if the drain is for a whole host that has replicas in this pool. The host drains each one when it is replaced. */
+  /**
+   * True if the drain is for a whole host that has replicas in the server's pool. The balancer then
+   * leaves the server in traffic: the host itself drains each replica after it has been replaced.
+   */
   #isReplacedFirst(target: DrainTarget, server: NamedServer): boolean {
     return this.#replicasBehind(target, server).length > 0
   }
@@ -181,7 +187,10 @@ export class BalancerDrains {
     return remainingReplicas({ server: target.server, pool: server.pool }, this.#deps.serf.members())
   }
 
-  /** Checks the minimum and stores the drain in one step. So of two drains at once, the second one counts the first. */
+  /**
+   * Checks `min_servers` and stores the drain, in one step. So if two drains arrive at the same time,
+   * the check of the second drain already includes the first.
+   */
   async #admit(request: RequestOf<'POST /v1/own-drain'>): Promise<OwnDrain> {
     const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
     if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
@@ -306,7 +315,10 @@ export class BalancerDrains {
     }
   }
 
-  /** Translates a service's address to the one in HAProxy. Services name the address of their host, but HAProxy may reach those of this host on loopback. */
+  /**
+   * Translates a service's address to the address that HAProxy uses for it. A service sends the IP
+   * address of its host. But if it runs on this host, HAProxy may reach it on loopback.
+   */
   #asInHaproxy<T extends Address>(request: T): T {
     const { name, ip } = this.#deps.serf.local()
     if (request.ip !== ip) return request
@@ -413,7 +425,10 @@ function reasonOf(record: DrainRecord) {
   return { code: 'drained', by: record.by, note: record.reason } as const
 }
 
-/** Returns the use of a server when HAProxy does not answer. It assumes that new clients still reach the server. */
+/**
+ * Returns the `ServerUse` to report when HAProxy does not answer: new clients are assumed to still reach
+ * the server.
+ */
 function unknownUse(failure: unknown): ServerUse {
   if (!(failure instanceof MusterError)) throw failure
   return { sessions: 0, getsNewClients: true, hasStickyClients: false }

@@ -4,23 +4,28 @@ export interface PoolNeighbour {
   readonly isInTraffic: boolean
 }
 
-/** A server that may stop counts as out of traffic at once, before its drain is visible. */
+/**
+ * After a server is allowed to stop, it counts as out of traffic for this long. This covers the time
+ * until its drain is visible.
+ */
 const GRANT_MS = 5_000
 /** For this long, a server that has stopped is expected back, even if its member has left. */
 const ABSENCE_MS = 60_000
 
 /**
- * A balancer's disruption budget. It decides which servers may stop now, so that each pool keeps `min_servers`. Of two last
- * servers that want to stop, the second one waits until the first is back.
+ * A balancer's disruption budget. It decides which servers may stop now, so that each pool keeps
+ * `min_servers`. For example, if a pool's only two servers both want to stop, the second server waits
+ * until the first is back.
  */
 export class DisruptionBudget {
   /** The clock time at which each server was allowed to stop, by pool and member. */
   readonly #grantedMs = new Map<string, ReadonlyMap<string, number>>()
 
   /**
+   * Decides whether a server may stop now. If it may, remembers the permission.
    * @param member the member whose server wants to stop
-   * @param neighbours all others in the pool, except those whose member failed or left
-   * @returns the member that must take traffic again first. Undefined: the server may stop now
+   * @param neighbours the other servers of the pool, except those whose member has failed or left
+   * @returns the member that must take traffic again first, or undefined if the server may stop now
    */
   ask(
     pool: string,

@@ -17,7 +17,7 @@ interface ExpiryDeps {
 export class DrainExpiry {
   readonly #drains: Drains
   readonly #deps: ExpiryDeps
-  /** Maps the name of a drain to the time since which this balancer has missed its server. */
+  /** Maps the name of a drain to the time since which its server has been gone from this balancer. */
   #goneSinceMs: ReadonlyMap<string, number> = new Map()
 
   constructor(drains: Drains, deps: ExpiryDeps) {
@@ -39,7 +39,10 @@ export class DrainExpiry {
     for (const drain of due) if (await this.#isGoneEverywhere(drain)) await this.#drains.delete(drain)
   }
 
-  /** True if the other balancers lack the server, too. The end of a drain counts in the whole ring, so a balancer that may be cut off, or has other pools, must not decide alone. */
+  /**
+   * True if no other balancer has the server either. Ending a drain affects the whole ring. So this
+   * balancer must not decide alone: it may be cut off, or have other pools than the rest.
+   */
   async #isGoneEverywhere({ server, pool }: DrainTarget): Promise<boolean> {
     const { serf, peers } = this.#deps
     const self = serf.local().name

@@ -14,7 +14,10 @@ export interface DrainChange {
   readonly target: DrainTarget
   readonly before: DrainRecord | undefined
   readonly after: DrainRecord | undefined
-  /** The node that has stored or ended the drain. Undefined if a limit of the shared state has dropped it. */
+  /**
+   * The node that has stored or ended the drain. Undefined if the drain was dropped because the shared
+   * state has reached a limit.
+   */
   readonly writer: string | undefined
 }
 
@@ -59,7 +62,7 @@ export class Drains {
     return this.all().find(drain => drain.server === host && (drain.pool ?? pool) === pool)
   }
 
-  /** True if an operator has drained this one instance of this host. */
+  /** True if an operator has drained this single instance on this host, by `host:port` or `ip:port`. */
   hasInstance({ endpoint, instance }: ServiceStatus): boolean {
     if (endpoint === undefined) return false
     const { name, ip } = this.#serf.local()
@@ -95,7 +98,7 @@ export class Drains {
   }
 }
 
-/** Returns `web-2` for all pools, or `web-2/web` for one. */
+/** Returns a drain's key in the table: `web-2` for a drain in all pools, `web-2/web` for pool `web`. */
 export function nameOf({ server, pool }: DrainTarget): string {
   return pool === undefined ? server : `${server}/${pool}`
 }

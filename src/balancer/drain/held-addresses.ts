@@ -1,4 +1,7 @@
-/** A balancer that is drained, or leaves, hands over its shared addresses. This file tells whether it can, and how far it is. */
+/**
+ * A balancer that is drained or leaves must hand over its shared addresses. This file checks whether the
+ * handover is possible, and reports its progress.
+ */
 import type { DrainReport } from '../../cluster/api/index.ts'
 import type { AddressStatus, MoveRefusal, SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'
@@ -6,10 +9,13 @@ import { addressSentence } from '../vip/sentences.ts'
 /** The addresses and the connections that a balancer still has. */
 export type AddressUse = NonNullable<DrainReport['addresses']>
 
-/** The things that drains need of the shared addresses. */
+/** The methods of `SharedAddresses` that drains use. */
 export type AddressesForDrains = Pick<SharedAddresses, 'status' | 'checkMove'>
 
-/** @returns undefined if the balancer shares no address */
+/**
+ * Counts the shared addresses that a balancer holds, and the connections that it is still draining.
+ * @returns undefined if the balancer shares no address
+ */
 export function addressUseOf(
   addresses: readonly AddressStatus[],
   balancer: string,
@@ -40,8 +46,9 @@ export function findMoveRefusal(addresses: AddressesForDrains, node: string): Mo
 }
 
 /**
- * Says why a drain or a leave is refused. `--yes` accepts only broken connections.
- * @returns undefined if it may go on
+ * Returns the text that explains why a drain or a leave is refused.
+ * @param yes the option `--yes`. It overrides only the refusal that the move would break connections
+ * @returns undefined if the drain or leave may continue
  */
 export function moveRefusalText(refusal: MoveRefusal | undefined, yes = false): string | undefined {
   if (refusal === undefined || (yes && refusal.code === 'move-breaks')) return undefined

@@ -1,25 +1,29 @@
 /**
- * Drains the last server of a pool. New requests wait meanwhile, but only for `hold.time`. So the
- * drain must not wait for a WebSocket or a download: the server takes requests again while they run.
+ * Drains the last server of a pool. During the drain, new requests wait in the balancer, but only for
+ * `hold.time`. So the drain must not wait for a long request, such as a WebSocket or a download. While
+ * long requests run, the server is put back into traffic.
  */
 import { backoffMs, type Clock, sleep } from '../../base/tools/index.ts'
 import { type LastServerUse, QUERY_MS } from './queries.ts'
 
-/** The pause between two queries while the server is in traffic. Waiting requests get to it in this time. */
+/**
+ * The pause between two queries while the server is back in traffic. Requests that wait in the balancer
+ * reach the server in this time.
+ */
 const PAUSE_MS = 1_000
 
 interface LastServerDeps {
   readonly clock: Clock
-  /** Asks the balancers. Undefined: the pool has another server. */
+  /** Asks the balancers for the server's open requests. Undefined if the pool has another server. */
   readonly ask: () => Promise<LastServerUse | undefined>
   readonly setDraining: (isDraining: boolean) => void
 }
 
 /**
- * Waits until the server has no requests, or until it has only long ones and the time is up. The
- * server is draining before and after this.
- * @param untilMs the end of the time for open requests, ms of the clock
- * @returns the last answer. Undefined if the pool has another server
+ * Waits until the server has no open requests, or until only long requests remain and the time is up.
+ * The server is in the draining state when this function starts and when it returns.
+ * @param untilMs the clock time at which the wait for open requests ends
+ * @returns the last answer of the balancers. Undefined if the pool has another server
  */
 export async function drainLastServer(
   first: LastServerUse | undefined,
@@ -52,7 +56,11 @@ export async function drainLastServer(
   return use
 }
 
-/** @returns the number of requests that have been long in all recent answers. A drain does not wait for them */
+/**
+ * Waits until the server has no long requests, or until `untilMs`.
+ * @returns the lowest number of long requests in the recent answers. The drain does not wait for that
+ * many requests
+ */
 async function waitForLong(
   first: LastServerUse,
   untilMs: number,

@@ -36,7 +36,7 @@ import { waitForTraefik } from './traefik.ts'
 
 /** Maximum wait for the last requests, after the service is out of traffic. */
 const OUT_MS = 5_000
-/** The same for a hung server, or a pool's last server, whose open requests will not end soon. */
+/** Replaces `OUT_MS` for a hung server or a pool's last server. Their requests will not end soon. */
 const LAST_OUT_MS = 500
 /** After the stop signal, the last server has this time to end its open requests itself. */
 const CLOSE_AFTER_MS = 1_000
@@ -44,12 +44,15 @@ const CLOSE_TRIES_MAX = 3
 const LOG_AFTER_MS = 1_000
 const TRAEFIK_LOG_AFTER_MS = 3_000
 const LOG_INTERVAL_MS = 10_000
-/** The pause between two questions whether a service may stop. */
+/** The pause before a service asks the balancers again whether it may stop. */
 const BUDGET_POLL_MS = 500
-/** Maximum wait until all balancers use the new instance of a replica, and the first pause between two questions. */
+/**
+ * The longest wait until all balancers use the new instance of a replica. `SUCCESSOR_POLL_MS` is the
+ * first pause between two queries about that.
+ */
 const SUCCESSOR_MS = 10_000
 const SUCCESSOR_POLL_MS = 50
-/** After this many lost answers, the next balancer decides. */
+/** After this many unanswered queries, the next balancer decides whether a service may stop. */
 const BUDGET_TRIES_MAX = 3
 
 interface LeavingDeps {
@@ -61,15 +64,18 @@ interface LeavingDeps {
   readonly tags: Pick<NodeTags, 'drain' | 'undrain' | 'isDraining' | 'withdraw'>
   readonly eventLog: Pick<EventLog, 'append'>
   /**
-   * Returns undefined unless the agent is stopping. Then it returns the time at which the agent ends
-   * all drains: ms of the clock, or Infinity.
+   * Returns the clock time at which the stopping agent ends all drains, which can be Infinity. Returns
+   * undefined if the agent is not stopping.
    */
   readonly drainsEndAtMs: () => number | undefined
 }
 
-/** The course of a service's last drain, for `muster restart`. */
+/** The progress and the result of a service's last drain, for `muster restart`. */
 export interface DrainCourse {
-  /** The open requests for which the drain waits now, and its longest remaining time. */
+  /**
+   * The number of open requests that the drain waits for now, and the longest time that it will still
+   * wait. `isLast` is true while a pool's last server is back in traffic because of long requests.
+   */
   waitsFor?:
     | { readonly open: number; readonly remainingMs: number; readonly isLast: boolean }
     | undefined
@@ -91,9 +97,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits while another server of the pool is expected back, and without this one the pool would
-   * have too few. The balancer whose name comes first decides, so that two servers cannot both get
-   * permission from different balancers. Never rejects.
+   * Waits until the disruption budget lets the service stop. The service must wait if its pool would
+   * have too few servers without it, and another server is expected back. Only the balancer with the
+   * lowest name decides, so that two servers cannot get permission from different balancers. Never
+   * rejects.
    */
   async waitForBudget(
     { name, instance, endpoint, spec }: ServiceStatus,
@@ -133,9 +140,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Announces the service as draining, so that it gets no new clients, and waits for the present
-   * ones. Then withdraws it, so that returning clients of sticky pools get another server, and
-   * waits for the last requests. Resolves when the process may be stopped. Never rejects.
+   * Takes a service out of traffic, in two steps. First announces it as draining, so that it gets no new
+   * clients, and waits for its current clients. Then withdraws it, so that returning clients of sticky
+   * pools get another server, and waits for the last requests. Resolves when the process may be stopped.
+   * Never rejects.
    */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
     const { tags, serf, log, clock } = this.#deps
@@ -181,7 +189,10 @@ export class LeavingServices implements Drainer {
     }
   }
 
-  /** Waits until Traefik has stopped using the service. Traefik does not tell its open requests, so they get `stop.delay`. Never rejects. */
+  /**
+   * Waits until Traefik has stopped using the service. Then waits for `stop.delay`, so that open
+   * requests can end: Traefik does not report them. Never rejects.
+   */
   async #leaveTraefik(
     { name, spec }: ServiceStatus,
     address: Address,
@@ -200,7 +211,10 @@ export class LeavingServices implements Drainer {
     await sleep(clock, stopDelayOf(spec), signal).catch(() => undefined)
   }
 
-  /** Waits until the successor is in traffic. A balancer probes a new server before it uses it, and until then the ring needs the old replica. */
+  /**
+   * Waits until the new instance that replaces this replica is in traffic. A balancer probes a new
+   * server before it uses it, and until then the old instance is still needed.
+   */
   async #untilSuccessorServes(
     { name, instance }: Pick<ServiceStatus, 'name' | 'instance'>,
     signal: AbortSignal,
@@ -228,7 +242,10 @@ export class LeavingServices implements Drainer {
     }
   }
 
-  /** @returns undefined if the pool has another server */
+  /**
+   * Runs `drainLastServer` if the service is the last server of its pool.
+   * @returns undefined if the pool has another server
+   */
   async #drainIfLast(
     { name, instance }: ServiceStatus,
     place: Omit<PoolRequest, 'phase'>,
@@ -286,8 +303,9 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits for `drainMs`, and then on until `gracePeriod` aborts. An instance that is replaced then waits only
-   * for requests. WebSockets and sticky clients would keep its memory for an hour.
+   * Waits until the service is unused. Gives up when `drainMs` has passed and `gracePeriod` has also
+   * aborted. After `drainMs`, an instance that is being replaced waits only for ordinary requests.
+   * WebSockets and sticky clients would keep the old instance in memory for an hour.
    */
   async #waitThroughGracePeriod(
     service: ServiceStatus,
@@ -318,7 +336,12 @@ export class LeavingServices implements Drainer {
     ).finally(() => timer.cancel())
   }
 
-  /** @returns the number of requests that are still open. Undefined if only silent balancers may have some */
+  /**
+   * Waits at most `waitMs` until no balancer uses the service, and logs the progress. With
+   * `stop.silent: wait`, it waits longer for a balancer that does not answer.
+   * @returns the number of requests that are still open. Undefined if no balancer reports any use, but
+   * some balancers do not answer
+   */
   async #waitUntilUnused(
     { name, spec, isUnasked, gracePeriod }: ServiceStatus,
     request: ServiceDrainRequest,

@@ -40,7 +40,7 @@ interface OperatorDrainsDeps {
 /** Maximum number of drains in a list. Each one needs a request to each balancer. */
 const LIST_MAX = 64
 const LISTED_AT_ONCE_MAX = 8
-/** Maximum wait for a balancer's answer. It asks HAProxy first. */
+/** Maximum wait for a balancer's answer. The balancer must query HAProxy before it can answer. */
 const ANSWER_MS = 2_000
 const USER_CHARACTERS_MAX = 64
 
@@ -56,8 +56,9 @@ const FORCE_HINT = 'to continue anyway: --force --reason "why"'
 type Answers = ReadonlyMap<string, OwnDrain>
 
 /**
- * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent.
- * The shared state brings a drain to all nodes by itself. Each command also syncs with the balancers, so that it need not wait for that.
+ * Drains servers on every balancer, reports the progress, and undoes drains. Works on any agent. The
+ * shared state replicates a drain to all nodes in the background. To avoid that delay, each command also
+ * syncs the state directly with the balancers.
  */
 export class OperatorDrains {
   readonly #deps: OperatorDrainsDeps
@@ -94,8 +95,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Undoes the drains of a server, or only the drain in one pool. Also brings back the servers of a
-   * failed member, which balancers keep out after a break. @throws NotFoundError
+   * Undoes the drains of a server, or only its drain in one pool. For a failed member, also readmits the
+   * servers that balancers keep out of traffic because they were down.
+   * @throws NotFoundError
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
     const target = this.#resolve(request)
@@ -174,7 +176,7 @@ export class OperatorDrains {
     return remaining.filter(({ hasOtherPlace }) => hasOtherPlace).map(({ service }) => service)
   }
 
-  /** @throws RefusedError */
+  /** @throws RefusedError if the host has replicas that are needed, and no other host can run them */
   #refuseIfNoOtherPlace(target: DrainTarget, refusalText: (reason: string) => string): void {
     const stuck = remainingReplicas(target, this.#deps.serf.members()).find(
       ({ hasOtherPlace }) => !hasOtherPlace,
@@ -199,7 +201,8 @@ export class OperatorDrains {
   }
 
   /**
-   * Lets a balancer store the drain. All operators choose the balancer with the lowest name, so it checks their drains one after the other.
+   * Asks a balancer to store the drain. Every agent chooses the balancer with the lowest name, so this
+   * one balancer checks concurrent drains one after the other.
    * @throws RefusedError, or the errors of `Peers.ask`
    */
   async #storeOn(balancer: string, target: DrainTarget, request: DrainRequest): Promise<DrainRecord> {
@@ -323,7 +326,10 @@ export class OperatorDrains {
   }
 }
 
-/** Returns how a balancer uses its shared addresses. Its own answer comes first, because it knows its connections best. */
+/**
+ * Returns the shared addresses and connections that the balancer `server` still has. Prefers the answer
+ * of that balancer itself, because it knows its connections best.
+ */
 function addressUseIn(answers: Answers, server: string): AddressUse | undefined {
   return (answers.get(server) ?? [...answers.values()].find(({ addresses }) => addresses))?.addresses
 }

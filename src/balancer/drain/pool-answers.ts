@@ -13,7 +13,7 @@ import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
 
-/** The things that drains need of this node's balancer. */
+/** The functions of this node's balancer that drains use. */
 export interface BalancerForDrains {
   status(): Pick<BalancerStatus, 'pools'>
   /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
@@ -37,10 +37,13 @@ export interface BalancerForDrains {
 export type NamedServerStatus = ServerStatus & NamedServer
 
 const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
-/** The shortest time that a pool's last server gets for its open requests, even if the pool's requests do not wait. */
+/**
+ * The shortest time that a pool's last server gets to finish its open requests. It applies even if the
+ * pool does not hold new requests while it has no server.
+ */
 const GRACE_PERIOD_MS_MIN = 1_000
 
-/** Answers services that ask about their place in a pool of this balancer. */
+/** Answers `POOL_CALL` on this balancer: for example, whether a service is in traffic, or may stop. */
 export class PoolAnswers {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: NamedServerStatus) => boolean
@@ -48,7 +51,7 @@ export class PoolAnswers {
   readonly #budget = new DisruptionBudget()
   #isStopping = false
 
-  /** @param isAvailable false for a server that gets no new clients, or will not soon */
+  /** @param isAvailable returns false for a server that gets no new clients, or is about to get none */
   constructor(
     balancer: BalancerForDrains,
     isAvailable: (server: NamedServerStatus) => boolean,

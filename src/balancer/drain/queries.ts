@@ -8,7 +8,7 @@ import { isServerName } from '../pool/index.ts'
 import type { Call } from '../../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
-/** Maximum wait for an answer. Balancers ask HAProxy first. */
+/** Maximum wait for an answer. A balancer must query HAProxy before it can answer. */
 const ANSWER_MS = 1_000
 /** Time limit for the answers to a stopping service, and the minimum time from one query to the next. */
 export const QUERY_MS = 250
@@ -17,41 +17,50 @@ export const QUERY_MS = 250
 export interface ServiceDrainRequest extends Address {
   /** `drain`: only clients of sticky pools may still use the service. `out`: nobody may. */
   readonly phase: 'drain' | 'out'
-  /** Asks for `tunnels`, too. For that, HAProxy must list all its sessions. */
+  /** True if the answer should include `tunnels`. To count them, HAProxy must list all its sessions. */
   readonly withTunnels?: boolean | undefined
 }
 
 /**
- * Asks about a service in its pool. `in`: does it get traffic? `budget`: may it stop now? `last`: is it
- * the pool's last server? `close` ends its open requests, if it is out of traffic.
+ * A query about one service in its pool. `phase` selects the question:
+ * - `in`: does the service get traffic?
+ * - `budget`: may it stop now?
+ * - `last`: is it the pool's last server?
+ * - `close`: not a question. Closes the service's open requests, if it is out of traffic.
  */
 export interface PoolRequest extends Address {
   readonly phase: 'in' | 'budget' | 'last' | 'close'
   readonly pool: string
 }
 
-/** The traffic counts are 0, except in answers to `in`. */
+/** A balancer's answer to a `PoolRequest`. The traffic counts are 0, except in the phase `in`. */
 export interface PoolAnswer extends TrafficReport {
-  /** False also if the balancer is stopping. Then its answer does not count. */
+  /** True if the balancer has the pool, and is not stopping. Otherwise its answer is ignored. */
   readonly hasPool: boolean
   readonly isInTraffic: boolean
   /** True if an operator has drained the server. */
   readonly isDrained: boolean
-  /** True if the server is out of traffic because of its answers. */
+  /** True if outlier detection has taken the server out of traffic, because it fails or hangs. */
   readonly isEjected: boolean
-  /** The server that must take traffic again before this one may stop. */
+  /** The member whose server must take traffic again before the asking service may stop. */
   readonly awaits?: string | undefined
   /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
   readonly failed?: number | undefined
-  /** The use of the pool's last server. It is set for `last`, if no other server of the pool takes new clients. */
+  /**
+   * The open requests of the server. Set only in the phase `last`, and only if no other server of the
+   * pool takes new clients.
+   */
   readonly last?: LastServerUse | undefined
 }
 
 /** The open requests of a pool's last server. */
 export interface LastServerUse {
-  /** The time for which the pool can be without a server, so that time is left for the next one's start. */
+  /**
+   * The longest time that the drain may keep the server out of traffic. It is half of `hold.time`, and
+   * at least 1 s. The other half is left for the start of the next instance.
+   */
   readonly gracePeriodMs: number
-  /** The open requests, and those among them that are older than `gracePeriodMs`. */
+  /** `open` counts the open requests. `long` counts those that are older than `gracePeriodMs`. */
   readonly open: number
   readonly long: number
 }
@@ -64,7 +73,7 @@ export interface ServiceDrainAnswer
   readonly tunnels?: number | undefined
 }
 
-/** Returns the first pool that a balancer says would have too few servers, as a message. */
+/** Returns the first pool that would have too few servers, according to the balancers' answers. */
 export function findPoolBelowMinimum(
   answers: Iterable<readonly [balancer: string, Pick<OwnDrain, 'poolBelowMinimum'>]>,
 ): PoolBelowMinimum | undefined {
@@ -85,7 +94,7 @@ const address = {
 }
 const poolBelowMinimum = z.object({ pool, has: count, drained: count, min: count }).optional()
 
-/** Asks who still uses a stopping service. */
+/** Asks a balancer whether it still uses a stopping service. */
 export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
   name: 'service-use',
   request: z.object({
@@ -106,7 +115,7 @@ export const SERVICE_CALL: Call<ServiceDrainRequest, ServiceDrainAnswer> = {
   timeoutMs: QUERY_MS,
 }
 
-/** Asks an agent with `api.traefik` whether its Traefik still has a stopping service. */
+/** Asks an agent with `api.traefik` whether its Traefik still routes to a stopping service. */
 export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   name: 'traefik-use',
   request: z.object(address),
@@ -114,7 +123,7 @@ export const TRAEFIK_CALL: Call<Address, { readonly isInUse: boolean }> = {
   timeoutMs: ANSWER_MS,
 }
 
-/** Asks about a service's place in its pool. */
+/** Asks a balancer about a service in its pool. `PoolRequest` lists the questions. */
 export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
   name: 'pool',
   request: z.object({ ...address, phase: z.enum(['in', 'budget', 'last', 'close']), pool }),

@@ -1,4 +1,7 @@
-/** The drain of a host with `scale`: other hosts start its replicas first, and only then it drains its own. */
+/**
+ * The drain of a host that runs services with `scale`. First, other hosts start replacements for its
+ * replicas. Only then does the host drain its own replicas.
+ */
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import type { DrainTarget } from './drains.ts'
@@ -13,7 +16,10 @@ export interface RemainingReplicas {
   readonly hasOtherPlace: boolean
 }
 
-/** Returns nothing if the target is a single server, or a host that is not alive. */
+/**
+ * Lists the replicas that a drained host still runs, by service. The list is empty if the target is a
+ * single server, or a host that is not alive.
+ */
 export function remainingReplicas(
   { server, pool }: DrainTarget,
   members: readonly SerfMember[],
@@ -42,7 +48,10 @@ export function remainingReplicas(
     })
 }
 
-/** Returns the number of replicas of a drained host that are replaced, but have not ended. A worker may finish its job. */
+/**
+ * Counts the replicas of a drained host that have been replaced, but are still stopping. For example, a
+ * worker may be finishing its job.
+ */
 export function stoppingReplicas(
   { server, pool }: DrainTarget,
   members: readonly SerfMember[],

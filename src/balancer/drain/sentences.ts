@@ -16,7 +16,7 @@ export interface ServerCounts {
 export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
   readonly code: 'below-minimum'
   readonly balancer: string
-  /** The same number as `drained`. */
+  /** The number of servers that the drain would take out of traffic (`ServerCounts.drained`). */
   readonly without: number
   readonly left: number
 }
@@ -25,7 +25,7 @@ export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
 export type DrainAlert =
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
-  /** A service keeps running until `member` takes traffic, because its pool needs one of them. */
+  /** A service keeps running until `member` takes traffic. Its pool needs one of these two servers. */
   | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
 export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {

@@ -17,7 +17,10 @@ import type { PoolBelowMinimum } from './sentences.ts'
  * gossip, which can spread only about ten new ones a second (docs/decisions/0004).
  */
 const PAUSE_MS_MAX = 1_000
-/** The pause between queries in a long drain: up to a thirtieth of the drain's age, and at most 10 s. Many replicas can drain for hours. */
+/**
+ * In a long drain, the pause between queries grows to a thirtieth of the time that the drain has lasted,
+ * and to at most 10 s. Many replicas can be draining for hours.
+ */
 const LONG_PAUSE = { share: 1 / 30, msMax: 10_000 }
 /**
  * In phase `out`, this many queries in a row must find no requests. One is not enough, because
@@ -50,9 +53,10 @@ export type QueryBalancers = () => Promise<{
 }>
 
 /**
- * Lets a server of a sticky pool count as used until nobody has clicked for `STICKY_SESSION_MS`. HAProxy forgets
- * the last request at each reload. So the time begins with this call at the earliest, and clicks are remembered here.
- * @param isWanted false leaves the answers as they are
+ * Wraps `query`, so that a server of a sticky pool counts as used until it has had no request for
+ * `STICKY_SESSION_MS`. HAProxy forgets the time of the last request at each reload. So the wrapper
+ * remembers that time itself, and starts counting no earlier than at this call.
+ * @param isWanted while it returns false, the answers pass through unchanged
  */
 export function withStickySessions(
   query: QueryBalancers,

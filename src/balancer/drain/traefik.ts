@@ -4,12 +4,13 @@ import { traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 
-/** The pause between two queries about Traefik, which itself asks once a second at best. */
+/** The pause between two queries about Traefik. Traefik itself polls at most once a second. */
 const POLL_MS = 500
 
 /**
- * Waits until each Traefik has fetched a document without a server that is withdrawn. Asks at least once.
- * @returns the agents that have not confirmed it at `untilMs`, or at the abort
+ * Waits until each Traefik has fetched a configuration that no longer contains `server`. Asks at least
+ * once.
+ * @returns the agents that have not confirmed this when `untilMs` is reached or `signal` aborts
  */
 export async function waitForTraefik(
   server: Address,

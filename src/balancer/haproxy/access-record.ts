@@ -10,13 +10,19 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
   readonly server: string | undefined
   /** The server's `ip:port`. */
   readonly address?: string | undefined
-  /** True for a repeatable request that has lost its last attempt, too. It may crash servers. */
+  /**
+   * True if the request may be repeated, but even on its last attempt the server closed the connection
+   * without an answer. Such a request may be what crashes the servers.
+   */
   readonly isSuspect: boolean
   /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */
   readonly isStalledUpload: boolean
 }
 
-/** The termination states that the answers of `muster_watch` stand for, by status. */
+/**
+ * Maps the status of an answer from the Lua action `muster_watch` to HAProxy's termination state for the
+ * same failure. `SH`: the server closed the connection. `sH`: the server timed out.
+ */
 const WATCH_ENDINGS: Readonly<Record<number, string>> = { 502: 'SH', 504: 'sH' }
 
 /** @returns undefined if the line is not from the access log */

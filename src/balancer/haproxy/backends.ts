@@ -10,8 +10,10 @@ import type { Layout } from './plan/layout.ts'
 type Loaded = HaproxyControl['loaded']
 
 /**
- * Returns the name under which the requests of a backend count: its pool, or else its own name.
- * @returns undefined for the dashboard, for Muster's tables, for names without a site, and for a statistics page, which answers a browser's `/favicon.ico` with 503
+ * Returns the name under which a backend's requests are counted: its pool, or else the backend's name.
+ * @returns undefined if the requests are not counted. That is so for the dashboard, for Muster's stick
+ * tables, for `NO_SITE_POOL`, and for a statistics page, which answers a browser's `/favicon.ico` with
+ * 503
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)

@@ -35,11 +35,14 @@ interface ServerListOptions {
   readonly joinedAtMs?: number | undefined
   /** All known members by name. Their state says why a server is no longer announced. */
   readonly members?: MemberStates
-  /** The pools that take servers from lists. */
+  /**
+   * Maps each pool that takes servers from lists, such as a file or a registry, to the state of its
+   * lists.
+   */
   readonly lists?: ReadonlyMap<string, PoolLists>
-  /** Maps a pool to the requests that a replica of its service works on at once. */
+  /** Maps a pool to the number of requests that one replica of its service can work on at once. */
   readonly concurrencies?: ReadonlyMap<string, number>
-  /** Why the list may have changed, for the receipt. */
+  /** The events that may have changed the list of servers. The next receipt names them. */
   readonly causes?: readonly PassCause[]
 }
 
@@ -63,8 +66,8 @@ interface BalancerParts extends BalancerDeps {
 }
 
 /**
- * A running HAProxy, as other modules see it. They set its servers and its configuration, and read its
- * status. `PassLoop` then makes HAProxy equal to what they have set.
+ * The interface of a running HAProxy for other modules. They set its servers and its configuration, and
+ * read its status. `PassLoop` then brings HAProxy into that state.
  */
 export class Balancer implements AsyncDisposable {
   readonly #parts: BalancerParts
@@ -103,7 +106,11 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.decisions.detections.some(({ detector }) => detector === 'outlier')
   }
 
-  /** Tells what outlier detection knows about a server. @param endpoint `ip:port` */
+  /**
+   * Returns outlier detection's verdict about a server, and whether the server has answered well
+   * recently.
+   * @param endpoint `ip:port`
+   */
   outlierStatus(
     pool: string,
     endpoint: string,
@@ -130,7 +137,10 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.decisions.checkListeners.add(listener)
   }
 
-  /** Reports the pool of each request that begins to wait for a server. Large uploads wait elsewhere. */
+  /**
+   * Calls the listener with the pool's name whenever a request begins to wait in the `RequestQueue`.
+   * Large uploads are not reported, because they wait inside HAProxy.
+   */
   onWait(listener: (pool: string) => void): () => void {
     return this.#parts.requestQueue.waitListeners.add(listener)
   }
@@ -286,13 +296,18 @@ export class Balancer implements AsyncDisposable {
     return this.#parts.reconciler.files.certificates
   }
 
-  /** Returns the name under which the requests of a backend count. Undefined: they do not count. */
+  /**
+   * Returns the name under which a backend's requests are counted. Undefined if they are not counted.
+   */
   poolOfBackend(backend: string): string | undefined {
     const { control, reconciler } = this.#parts
     return poolOfBackend(backend, reconciler.layout, control.loaded)
   }
 
-  /** Returns the endpoints of members for a `backend/server` to which the template has given another port, or none. */
+  /**
+   * Returns the `ip:port`s that members announce for a `backend/server` to which the template has given
+   * another port, or no port. Undefined for all other servers.
+   */
   endpointsOf(server: string): readonly string[] | undefined {
     return this.#parts.reconciler.decisions.endpointsOf(server)
   }
@@ -309,7 +324,10 @@ export class Balancer implements AsyncDisposable {
     return totals.read(oldWorkers.map(({ pid }) => pid))
   }
 
-  /** Counts the requests that wait for a server of each pool now, and those that have ever waited. */
+  /**
+   * Counts for each pool the requests that wait for a server `now`, and the requests that have `ever`
+   * waited.
+   */
   countWaiting(): Map<string, { readonly now: number; readonly ever: number }> {
     const { requestQueue, reconciler } = this.#parts
     const counts = (pool: string) => ({
@@ -363,7 +381,7 @@ export class Balancer implements AsyncDisposable {
   }
 }
 
-/** Finds the pools whose servers an operator has all drained. */
+/** Finds the pools in which an operator has drained all servers. */
 function stoppedPoolsOf(servers: readonly WantedServer[]): Set<string> {
   const pools = new Set(servers.map(({ pool }) => pool))
   for (const { pool, drain } of servers)

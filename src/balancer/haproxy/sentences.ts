@@ -18,14 +18,14 @@ export interface BalancerProblem {
 /** A fault of this balancer. */
 export type BalancerAlert =
   | BalancerProblem
-  /** A server that only the template lists fails HAProxy's checks. */
+  /** A static server of the user's template, which belongs to no member, fails HAProxy's checks. */
   | {
       readonly code: 'template-server-down'
       readonly pool: string
       readonly server: string
       readonly address: string
     }
-  /** This balancer does not share its stick tables with these balancers. */
+  /** This balancer does not share its stick tables with the balancers in `silent`. */
   | { readonly code: 'stick-tables-unshared'; readonly silent: readonly string[] }
 
 const INVALID_CONFIGURATION = {

@@ -5,7 +5,10 @@ const SERVERS_MAX = 20_000
 /** Maximum number of refused endpoints that are logged. */
 const WARNINGS_MAX = 1_000
 
-/** Keeps invalid servers away from HAProxy. Counts them, and logs the first one of each member. */
+/**
+ * Keeps invalid servers away from HAProxy. Counts them, and logs the first invalid server of each
+ * member.
+ */
 export class ServerFilter {
   /** The number of invalid servers since the start. */
   refusedCount = 0

@@ -194,11 +194,11 @@ async function waitUntilReady(
 }
 
 /**
- * Checks whether a balancer with this configuration can be started. Call this before anything
- * else is started. If HAProxy has no file yet, lets HAProxy check one without servers, and
- * writes this file if HAProxy accepts it.
- * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError,
- * ConfigRefusedError. TemplateError only if there is no last good file
+ * Checks whether a balancer with this configuration can be started. Call this before anything else is
+ * started. If HAProxy has no file yet, renders a file without servers, and writes it if `haproxy -c`
+ * accepts it.
+ * @throws HaproxyMissingError, HaproxyTooOldError, BalancerConfigError, BindError, ConfigRefusedError.
+ * TemplateError only if there is no last good file
  */
 export async function assertStartable(
   config: BalancerConfig,
@@ -229,7 +229,7 @@ async function firstFileOf(config: BalancerConfig, render: Render): Promise<stri
 }
 
 /**
- * Returns HAProxy's first file, without members, and one with a sample member in each pool.
+ * Renders HAProxy's file twice: `first` has no members, and `sample` has a made-up member in each pool.
  * @throws TemplateError
  */
 export async function filesOf(config: BalancerConfig): Promise<{ first: string; sample: string }> {

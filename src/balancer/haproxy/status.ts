@@ -30,7 +30,7 @@ export interface ServerStatus {
   /** `entering`: no probe has succeeded yet. `down`: should take traffic, but does not. */
   readonly state: 'ready' | 'down' | 'entering' | 'drain' | 'maint'
   readonly reason: Reason
-  /** How often checks have taken the server out of traffic since it came. */
+  /** How often checks have taken the server out of traffic since it was added. */
   readonly downs: number
   /** `unclaimed`: HAProxy has the server, but its member is unknown. */
   readonly liveness: Liveness | 'unclaimed'
@@ -55,9 +55,9 @@ export interface BalancerStatus {
   readonly pools: readonly {
     readonly name: string
     readonly servers: readonly ServerStatus[]
-    /** Servers that a user's template lists itself, without members. */
+    /** The fixed servers of a user's template that belong to no member. */
     readonly staticServers: readonly StaticServerStatus[]
-    /** True if the template has all of them `disabled`. */
+    /** True if all static servers of the pool are `disabled` in the template. */
     readonly isDisabled?: boolean | undefined
     /** Retries since this agent's start or HAProxy's last reload. */
     readonly retries: number
@@ -65,7 +65,9 @@ export interface BalancerStatus {
     readonly waiting: number
     /** How long a request may wait for a server (`hold.time`), ms. 0: requests do not wait. */
     readonly holdMs: number
-    /** True while requests wait longer than that, because the first server is starting. */
+    /**
+     * True while requests may wait longer than `holdMs`, because the pool's first server is starting.
+     */
     readonly isStarting?: boolean
     /** The answer that the pool's `tcp-check` expects. */
     readonly expects: string | undefined
@@ -173,8 +175,8 @@ function staticServers(pool: string, sources: StatusSources): StaticServerStatus
 }
 
 /**
- * A cache of the pools in a file. Each pool takes a search of the whole file, and the status is read
- * several times a second.
+ * A cache of each pool's `PoolInFile`, by the loaded configuration. Finding these values takes a search
+ * of the whole file, and the status is read several times a second.
  */
 const poolsInFile = new WeakMap<
   object,

@@ -3,7 +3,7 @@ import { ACCESS_LOG } from '../../host/logs/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import { GRPC_FAULTS } from './failures.ts'
 
-/** Some requests of the log. Each stands for `weight` requests. */
+/** A sample of the requests in the access log. Each of them represents `weight` real requests. */
 export interface LogSample {
   readonly requests: readonly AccessRecord[]
   readonly weight: number
@@ -11,29 +11,34 @@ export interface LogSample {
 
 /** The requests that have ended since the last sample. */
 export interface LoggedRequests {
-  /** All that have ended before their answer was complete, or with a gRPC error in place of an answer. */
+  /** All requests that ended before their answer was complete, or that ended with a gRPC error. */
   readonly earlyEnds: readonly AccessRecord[]
   /** The requests with a complete answer and a status 5xx. */
   readonly errors: LogSample
-  /** Requests of any kind, for their times. */
+  /** Requests of any kind, to measure the answer times. */
   readonly all: LogSample
 }
 
 /**
- * The number of further samples that read all lines. A line reaches the log a moment after HAProxy has
- * counted its request.
+ * After a sample with failures, this many more samples also read all log lines. A line reaches the log a
+ * moment after HAProxy has counted its request.
  */
 const LATE_SAMPLES = 2
-/** The limit of pages in one read. Each has 256 KiB; together they have about 30,000 requests. */
+/** The limit of log pages in one read. A page has 256 KiB, so 20 pages hold about 30,000 requests. */
 const PAGES_MAX = 20
-/** The limit of lines for one sample, which takes the newest. That bounds the cost, whatever the traffic is. */
+/**
+ * The limit of lines in one `LogSample`. The newest lines are kept. This bounds the cost at any traffic.
+ */
 export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
 
-/** Reads HAProxy's access log for what its counters do not tell: times, paths, and why requests have ended. */
+/**
+ * Reads from HAProxy's access log the facts that its counters lack: answer times, paths, and why
+ * requests have ended.
+ */
 export class AccessLogReader {
   readonly #supervisor: Pick<Supervisor, 'readLogs'>
   readonly #balancer: Pick<Balancer, 'writesAccessLog' | 'readAccessLine'>
@@ -51,7 +56,8 @@ export class AccessLogReader {
 
   /**
    * Returns the requests since the last call. Call it each second.
-   * @param hasFailures HAProxy's counters show failures or early ends. Otherwise only the newest lines are read
+   * @param hasFailures true if HAProxy's counters show failed or aborted requests. Then all new lines
+   * are read, and otherwise only the newest ones
    * @returns undefined if HAProxy writes no access log that Muster can read
    */
   read(hasFailures: boolean): LoggedRequests | undefined {
@@ -77,7 +83,11 @@ export class AccessLogReader {
     }
   }
 
-  /** `weight` is above 1 if lines were skipped. */
+  /**
+   * Reads the new lines of the access log. Unless `needsAll` is true, it reads only the newest ones.
+   * @returns `weight` is the ratio of all new bytes to the bytes that were read: above 1 if lines were
+   * skipped
+   */
   #readLines(needsAll: boolean): { lines: string[]; weight: number } {
     const end = this.#endOfLog()
     const begin = this.#position > end ? 0 : this.#position // the log can begin again

@@ -1,4 +1,7 @@
-/** Failed requests, grouped by what they have in common. Visitors choose the paths, so all of it is limited. */
+/**
+ * Groups failed requests that are alike. Visitors can send any path, so all sizes and counts have
+ * limits.
+ */
 import * as z from 'zod'
 import type { AccessRecord } from '../haproxy/index.ts'
 import { FAILURE_CODES, type FailureCode } from './sentences.ts'
@@ -6,26 +9,29 @@ import { FAILURE_CODES, type FailureCode } from './sentences.ts'
 /** Failed requests of one pool that are alike. */
 export interface RequestFailure {
   readonly code: FailureCode
-  /** Undefined if the client has got none. */
+  /** The HTTP status. Undefined if the client has received no status. */
   readonly status?: number | undefined
   readonly method: string
   readonly path: string
   readonly server?: string | undefined
   readonly count: number
-  /** Wall clock time. */
+  /** The wall clock time of the last of these requests. */
   readonly lastMs: number
 }
 
 /**
- * The wait after which a client that leaves has given up. One that leaves sooner has clicked on another
- * link, for example.
+ * A client that disconnects after waiting this long counts as having given up. A client that disconnects
+ * sooner has, for example, clicked on another link.
  */
 const GAVE_UP_MS_MIN = 1_000
 const PATH_LENGTH_MAX = 80
 const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS']
-/** Stands for a part of a path, or for all methods and paths that are too rare to be listed. */
+/** The wildcard that replaces a segment of a path, or a method or path that is too rare to be listed. */
 const ANY = '*'
-/** A number, a long word with a digit, a very long word, or a mail address. */
+/**
+ * Matches a path segment that may be an ID or a secret: a number, a long word with a digit, a very long
+ * word, or a mail address.
+ */
 const ID_OR_SECRET = /^\d+$|^(?=.*\d).{12,}$|^[^.-]{24,}|@|%40/
 const ODD_CHARACTERS = /[^\w/.%~:,=+*-]/g
 
@@ -94,13 +100,14 @@ export function isAbandoned({ ending, status, durationMs }: AccessRecord): boole
   return /^C[QCH]$/.test(ending) && (status === 400 || status < 0) && durationMs >= GAVE_UP_MS_MIN
 }
 
-/** Tells whether a gRPC call has failed by the server's fault. HAProxy's counters take it for a good answer. */
+/** True if a gRPC call has failed by the server's fault. HAProxy counts such a call as a success. */
 export function isFailedCall({ status, grpcStatus }: AccessRecord): boolean {
   return status === 200 && GRPC_FAULTS.includes(grpcStatus ?? 0)
 }
 
 /**
- * @param count the number of requests for which this one stands
+ * Converts a record of the access log to a `RequestFailure`.
+ * @param count the number of real requests that this record represents
  * @returns undefined if the request has not failed
  */
 export function failureOf(request: AccessRecord, count = 1): RequestFailure | undefined {
@@ -123,8 +130,9 @@ export function shownRequest({ method, path }: AccessRecord): Pick<RequestFailur
 }
 
 /**
- * Adds up failures that are alike, the most frequent first. Beyond `countMax` of them, the rare ones lose
- * their paths. So a flood of paths hides no status and no server.
+ * Adds up failures that are alike, and sorts them with the most frequent first. If there are more than
+ * `countMax` groups, the rare groups get `*` as method and path, and are merged again. So a flood of
+ * different paths cannot push a status or a server out of the list.
  */
 export function mergeFailures(failures: readonly RequestFailure[], countMax: number): RequestFailure[] {
   const merged = addAlike(failures)
@@ -161,7 +169,11 @@ function codeOf(request: AccessRecord): FailureCode | undefined {
   return (server === undefined && ending === '--' ? undefined : CODES[ending]) ?? 'other'
 }
 
-/** A path can have a token, such as that of a link to reset a password. And `/orders/17` is like `/orders/18`. */
+/**
+ * Returns the path without its query, and with `*` for each segment that looks like an ID or a secret. A
+ * path can contain a token, for example to reset a password. Also, `/orders/17` and `/orders/18` should
+ * count as one path.
+ */
 function shownPath(path: string): string {
   const [withoutParameters = ''] = path.slice(0, 4 * PATH_LENGTH_MAX).split(/[?#;]/)
   const parts = withoutParameters.split('/').map(part => (ID_OR_SECRET.test(part) ? ANY : part))

@@ -1,14 +1,14 @@
 /**
- * Answer times as counts in buckets. Histograms can be added, over time and over balancers. Medians cannot.
- * Bucket `n` ends at `2^(n/4)` ms, so its middle is at most 9 % away from each of its times.
+ * Histograms of answer times. Unlike medians, histograms can be added up over time and over balancers.
+ * Bucket `n` ends at `2^(n/4)` ms, so each time in a bucket is within 9 % of the bucket's middle.
  */
 import * as z from 'zod'
 
-/** The number of answers by bucket. One line of a sampled log stands for several answers. */
+/** Maps a bucket to its number of answers. One line of a sampled log counts as several answers. */
 export type Histogram = Map<number, number>
 
 const BUCKETS_PER_DOUBLING = 4
-/** About 70 minutes. */
+/** The highest bucket. It ends at about 70 minutes. */
 const BUCKET_MAX = 22 * BUCKETS_PER_DOUBLING
 
 export function bucketOf(ms: number): number {
@@ -20,7 +20,10 @@ export function addTo(histogram: Histogram, counts: Iterable<readonly [number, n
   return histogram
 }
 
-/** Counts the answers that took at most `msMax`, which is exact for powers of 2. Default: all. */
+/**
+ * Counts the answers that took at most `msMax`, or all answers if `msMax` is left out. The count is
+ * exact if `msMax` is a power of 2.
+ */
 export function countUpTo(histogram: Histogram, msMax = Number.POSITIVE_INFINITY): number {
   const last = bucketOf(msMax)
   let sum = 0
@@ -40,7 +43,10 @@ export function percentilesOf(histogram: Histogram): { medianMs: number; p95Ms: 
   return all === 0 ? undefined : { medianMs: msAt(0.5), p95Ms: msAt(0.95) }
 }
 
-/** Writes the first bucket, and then the count of each bucket up to the last. */
+/**
+ * Serializes a histogram as a list: the number of the first bucket, and then the count of each bucket
+ * from the first to the last.
+ */
 export function histogramJson(histogram: Histogram): number[] {
   if (histogram.size === 0) return []
   const [first, last] = [Math.min(...histogram.keys()), Math.max(...histogram.keys())]
@@ -48,7 +54,10 @@ export function histogramJson(histogram: Histogram): number[] {
   return [first, ...Array.from({ length: last - first + 1 }, countAt)]
 }
 
-/** Reads the result of `histogramJson`. A week has millions of counts, so one function checks them. */
+/**
+ * Parses the result of `histogramJson`. The data of a week has millions of counts, so a single function
+ * validates the whole list, instead of a schema for each number.
+ */
 export const HistogramJson = z
   .custom<number[]>(
     json =>

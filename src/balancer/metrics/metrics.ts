@@ -33,7 +33,9 @@ const VISITORS_SECONDS = 3
 const SERIES_KEPT_MS = 600_000
 /** The limit of servers whose answer times are kept. Further servers have none. */
 const TIMED_SERVERS_MAX = 1_000
-/** The buckets for Prometheus: powers of 2, at which a histogram is exact. */
+/**
+ * The upper bounds of the buckets for Prometheus. They are powers of 2, where a `Histogram` is exact.
+ */
 const BOUNDS_MS = [
   ...Array.from({ length: 14 }, (_, index) => 4 * 2 ** index),
   Number.POSITIVE_INFINITY,
@@ -52,7 +54,10 @@ export class Metrics {
   #pools = new Map<string, Series>()
   /** The series of each server, by `pool address`. `seenAtMs` is the time of the last sample with the server. */
   readonly #servers = new Map<string, { readonly series: Series; seenAtMs: number }>()
-  /** Servers that have started at the address of another one. Their next sample has the requests of both. */
+  /**
+   * The servers that have just replaced another server at the same address. Their next sample mixes the
+   * requests of the old and the new server, so it is not added to their counts.
+   */
   readonly #replaced = new Set<string>()
   #backups: readonly BackupServer[] = []
   #lastAtMs: number | undefined
@@ -73,22 +78,31 @@ export class Metrics {
     scope.run(signal => this.#everySecond(signal))
   }
 
-  /** Reports each sample, when the series have it. @returns a function that ends the reports */
+  /**
+   * Calls the listener with each sample, after the sample has been added to the series.
+   * @returns a function that removes the listener
+   */
   onSample(listener: (sample: Sample) => void): () => void {
     return this.#samples.add(listener)
   }
 
-  /** Reports each second without a sample, because HAProxy has not answered. @returns a function that ends the reports */
+  /**
+   * Calls the listener for each sample that is missed because HAProxy has not answered.
+   * @returns a function that removes the listener
+   */
   onMiss(listener: () => void): () => void {
     return this.#misses.add(listener)
   }
 
-  /** The series begins with this agent, or with the pool. */
+  /** Returns a pool's series. It begins at the agent's start, or when the pool was added. */
   ofPool(pool: string): Series | undefined {
     return this.#pools.get(pool)
   }
 
-  /** The series begins with this agent, or with the server's last start. @param address `ip:port` */
+  /**
+   * Returns a server's series. It begins at the agent's start, or at the server's last start.
+   * @param address `ip:port`
+   */
   ofServer(pool: string, address: string): Series | undefined {
     return this.#servers.get(`${pool} ${address}`)?.series
   }
@@ -171,7 +185,7 @@ export class Metrics {
     return { atMs, wallMs, spanMs, visitors, ...ofPools, ...ofServers, servers }
   }
 
-  /** A pool that is gone loses its series. */
+  /** Adds a sample to the series of each pool. Drops the series of pools that are gone. */
   #addPools({ atMs, wallMs, spanMs, pools, timed = [] }: Sample): void {
     const answers = groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
@@ -215,7 +229,10 @@ export class Metrics {
     }
   }
 
-  /** A server that starts is not blamed for the errors of the version before it. */
+  /**
+   * Drops the old series of each server that was just added to HAProxy. So a new version is not blamed
+   * for the errors of the previous version.
+   */
   #restartSeries({ changes }: Receipt): void {
     for (const { pool, address, before } of changes) {
       const key = `${pool} ${address}`

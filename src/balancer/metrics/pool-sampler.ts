@@ -29,7 +29,10 @@ export class PoolSampler {
     this.#poolOf = backend => deps.balancer.poolOfBackend(backend)
   }
 
-  /** Returns the traffic since the last call. The first call counts none. @throws RuntimeSocketError */
+  /**
+   * Returns the traffic since the last call. The first call only reads the baseline, and counts nothing.
+   * @throws RuntimeSocketError
+   */
   async read(): Promise<Pick<Sample, 'pools' | 'earlyEnds' | 'timed' | 'isSampled'>> {
     const backends = await this.#readCounters()
     const changes = this.#changesOf(backends)
@@ -70,8 +73,9 @@ export class PoolSampler {
   }
 
   /**
-   * `unanswered` is a difference of counters, which HAProxy's threads change while they are read. So
-   * it can be wrong for a moment. A rise counts only after two more samples, and a fall never does.
+   * Reads the counters of the pools' backends. `unanswered` is a difference of counters that HAProxy's
+   * threads change during the read, so it can be wrong for a moment. Therefore a rise is accepted only
+   * after two more reads, and a fall is ignored.
    */
   async #readCounters(): Promise<BackendTotals[]> {
     const before = ({ backend }: BackendTotals) => this.#last?.get(backend)?.unanswered ?? 0
@@ -84,7 +88,7 @@ export class PoolSampler {
   }
 }
 
-/** Returns the row with the growth of its counters. */
+/** Returns `now`, with its main counters replaced by their increase since `before`. */
 function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
   const since = (name: Exclude<keyof BackendTotals, 'backend'>) =>
     Math.max(0, now[name] - (before?.[name] ?? 0))
@@ -152,7 +156,10 @@ function failuresIn({ earlyEnds, errors }: LoggedRequests, poolOf: PoolOf) {
     )
 }
 
-/** A request that fails has no answer time. Otherwise a pool that answers only 503 would look quick. */
+/**
+ * Returns the answer times of the logged requests. Failed requests are left out, because otherwise a
+ * pool that answers only 503 would look fast.
+ */
 function timedIn({ all }: LoggedRequests, poolOf: PoolOf): TimedAnswer[] {
   const answered = all.requests.filter(request => {
     const { status, ending, server, bodyMs } = request

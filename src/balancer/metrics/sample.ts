@@ -11,20 +11,23 @@ export interface Sample {
   readonly spanMs: number
   /** The sample of each pool, by name. No pool is left out. */
   readonly pools: ReadonlyMap<string, PoolSample>
-  /** A server that is left out is idle, unless `serverSpanMs` is 0. */
+  /** The samples of the servers. A server that is missing here was idle, unless `serverSpanMs` is 0. */
   readonly servers: readonly ServerSample[]
-  /** The time that `servers` covers. 0 if they were not read: beyond 200 servers, only some samples have them. */
+  /**
+   * The time span that `servers` covers. It is 0 if the servers were not read for this sample. With more
+   * than 200 servers, they are not read every second.
+   */
   readonly serverSpanMs: number
-  /** True if HAProxy has a new worker. `servers` then lacks the requests of the old one. */
+  /** True if HAProxy was reloaded. `servers` then lacks the requests of the old worker process. */
   readonly isReloaded: boolean
   readonly backups: readonly BackupServer[]
   /** Requests that have ended before their answer was complete. Empty without an access log. */
   readonly earlyEnds: readonly AccessRecord[]
-  /** Answers that did not fail. Undefined without an access log. */
+  /** The answers that did not fail, with their times. Undefined without an access log. */
   readonly timed: readonly TimedAnswer[] | undefined
   /** True if `timed` and the `failures` of pools come from only a part of the log. */
   readonly isSampled: boolean
-  /** Defined in every third sample. */
+  /** The visitors that an operator should know about. Set only in every third sample. */
   readonly visitors?: NotableVisitors | undefined
 }
 
@@ -38,7 +41,7 @@ export interface PoolSample {
   readonly errors: number
   /** Requests whose client has left before the end of the answer. */
   readonly clientAborts: number
-  /** Requests that have failed in a visitor's eyes: with an error, without an answer, or with a broken one. */
+  /** Requests that have failed for the visitor: with an error status, no answer, or a broken answer. */
   readonly failed: number
   /** The part of `failed` whose clients have given up. */
   readonly abandoned: number
@@ -46,7 +49,7 @@ export interface PoolSample {
   readonly failures: readonly RequestFailure[]
   /** Requests and tunnels that are open now, also requests that wait. */
   readonly open: number
-  /** The same in workers from before a reload. It can be some seconds old. */
+  /** Requests and tunnels that are open in workers from before a reload. It can be some seconds old. */
   readonly openInOldWorkers: number
   /** Requests that wait now, because all servers have reached their `maxconn`. */
   readonly queued: number
@@ -90,19 +93,19 @@ export interface ServerSample {
   readonly errors: number
   /** Answers that were invalid, broke off or timed out (`eresp`). */
   readonly broken: number
-  /** Requests that have failed because no connection came about (`econ`). */
+  /** Requests that have failed because HAProxy could not connect to the server (`econ`). */
   readonly connectErrors: number
   /** Requests that HAProxy has tried again (`wretr`). */
   readonly retries: number
   /** Requests whose client has left after the server got them (`cli_abrt`). */
   readonly clientAborts: number
-  /** How often failed checks or connections have taken the server out (`chkdown`). */
+  /** How often failed checks or failed connections have marked the server as down (`chkdown`). */
   readonly downs: number
   /** Requests and tunnels that are open now (`scur`). */
   readonly open: number
   /**
-   * The part of `open` that waits for no answer: tunnels, answers that have begun, and connections of mode tcp.
-   * Beyond 500 open sessions, it can be some seconds old.
+   * The part of `open` that is not waiting for an answer: tunnels, answers that have begun, and
+   * connections of mode tcp. With more than 500 open sessions, this number can be some seconds old.
    */
   readonly long: number
   /** The part of `long` that are tunnels of mode http, such as WebSockets. */
@@ -120,7 +123,7 @@ export interface ServerSample {
     readonly requests: number
     readonly open: number
     readonly long: number
-    /** Requests that the client has not sent to their end. They are not in `long`. */
+    /** Requests that the client is still sending. They are not counted in `long`. */
     readonly uploads: number
     /** Undefined without a limit. */
     readonly maxconn: number | undefined
@@ -139,7 +142,7 @@ export interface BackupServer {
   readonly requests: number
 }
 
-/** An answer in the access log. It stands for `weight` answers. */
+/** An answer from the access log, with its time. It represents `weight` real answers. */
 export interface TimedAnswer {
   readonly pool: string
   /** The server's `ip:port`. */
@@ -151,12 +154,15 @@ export interface TimedAnswer {
   readonly weight: number
 }
 
-/** Returns the requests a second of all pools. */
+/** Returns the requests per second of all pools together. */
 export function rateOf({ pools, spanMs }: Sample): number {
   return perSecond(sumOf([...pools.values()], 'requests'), spanMs)
 }
 
-/** Rounds to tenths. A span that is a little short counts as a second, so that 1 request is not shown as 1.1. */
+/**
+ * Converts a count to a rate per second, rounded to tenths. A span below one second counts as a full
+ * second, so that 1 request is not shown as 1.1.
+ */
 export function perSecond(count: number, spanMs: number): number {
   return Math.round((count / Math.max(1, spanMs / 1_000)) * 10) / 10
 }

@@ -4,12 +4,18 @@ import type { RequestFailure } from './failures.ts'
 import { addTo, type Histogram } from './histogram.ts'
 import type { TimedAnswer } from './sample.ts'
 
-/** The number of requests that is needed to tell a share of failed requests. */
+/** The minimum number of requests from which a failure rate is computed. */
 export const RECENT_REQUESTS_MIN = 20
-/** The number of answers that is needed for percentiles. With fewer, the 95th would be the slowest answer or two. */
+/**
+ * The minimum number of answers for percentiles. With fewer answers, the 95th percentile would be just
+ * the slowest answer or two.
+ */
 const RECENT_ANSWERS_MIN = 50
 const RECENT_MS = { min: 10_000, max: 3_600_000 }
-/** The limit of kinds of failures. A server can answer with any status, and each would be a series in Prometheus. */
+/**
+ * The limit of status and code pairs in `Series.failures`. A server can answer with any status, and each
+ * pair becomes a time series in Prometheus.
+ */
 const FAILURE_KINDS_MAX = 30
 
 export const NO_TRAFFIC: TrafficMetrics = { requests: 0, failed: 0, waiting: 0 }
@@ -19,7 +25,7 @@ interface Counts {
   readonly failed: number
   /** Answers with a status 5xx. */
   readonly errors: number
-  /** Only the series of a server has this field and the next one. */
+  /** `connectErrors` and `broken` are set only for a server, not for a pool. */
   readonly connectErrors?: number
   readonly broken?: number
 }
@@ -28,7 +34,7 @@ interface Counts {
 export class Series {
   /** The rates of the last sample. */
   metrics = NO_TRAFFIC
-  /** HAProxy's mean answer time of a server, however old it is. */
+  /** The server's mean answer time, as HAProxy reports it. The value can be old. */
   meanMs = 0
   /** The counts since the series began. */
   readonly totals = { requests: 0, failed: 0, errors: 0, connectErrors: 0, broken: 0, timesSumMs: 0 }
@@ -36,7 +42,7 @@ export class Series {
   readonly times: Histogram = new Map()
   /** The failed requests since the series began, by status and code. */
   readonly failures = new Map<string, Pick<RequestFailure, 'status' | 'code' | 'count'>>()
-  /** The oldest is first, in both lists. */
+  /** The recent request counts, and below them the recent answers. Both lists have the oldest first. */
   #counts: readonly { atMs: number; count: number; failed: number }[] = []
   #answers: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
 
@@ -71,15 +77,18 @@ export class Series {
     }
   }
 
-  /** Counts the requests of the last 10 s. A quiet series goes back until it has 20. */
+  /**
+   * Counts the requests of the last 10 s. If there are fewer than 20, it looks further back, up to an
+   * hour.
+   */
   recentRequests(nowMs: number): { requests: number; failed: number } {
     const counts = recentOf(this.#counts, RECENT_REQUESTS_MIN, nowMs)
     return { requests: sumOf(counts, 'count'), failed: sumOf(counts, 'failed') }
   }
 
   /**
-   * Returns the answer times of the last 10 s. A quiet series goes back until it has 50.
-   * @returns undefined without an answer in the last hour
+   * Returns the answer times of the last 10 s. If there are fewer than 50, it looks further back.
+   * @returns undefined if there was no answer in the last hour
    */
   recentTimes(nowMs: number): { times: Histogram; windowMs: number } | undefined {
     const answers = recentOf(this.#answers, RECENT_ANSWERS_MIN, nowMs)
@@ -90,7 +99,10 @@ export class Series {
   }
 }
 
-/** Returns the entries of the last 10 s, and as many of the last hour as are needed for `countMin`. */
+/**
+ * Returns the entries of the last 10 s. If their counts add up to less than `countMin`, adds older
+ * entries from the last hour until `countMin` is reached.
+ */
 function recentOf<T extends { readonly atMs: number; readonly count: number }>(
   entries: readonly T[],
   countMin: number,

@@ -2,7 +2,7 @@ import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
 import type { Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
 
-/** The questions to HAProxy. Each can throw a `RuntimeSocketError`. */
+/** The functions that query HAProxy. Each can throw a `RuntimeSocketError`. */
 export interface ServerSamplerDeps {
   readonly balancer: Pick<Balancer, 'poolOfBackend'>
   readonly serverCounters: () => Promise<{
@@ -13,7 +13,9 @@ export interface ServerSamplerDeps {
   readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
 }
 
-/** The counters that only grow. The other fields tell how things are now. */
+/**
+ * The fields of `ServerCounters` that only grow. The other fields are gauges: they show current values.
+ */
 const COUNTERS = [
   'requests',
   'answers',
@@ -24,13 +26,16 @@ const COUNTERS = [
   'clientAborts',
   'downs',
 ] as const
-/** Up to this many servers are read each second. The statistics of 5,000 servers have 4 MB, and delay changes. */
+/**
+ * The read budget, in servers per second: 400 servers are read every 2 s, for example. The statistics of
+ * 5,000 servers have 4 MB, and reading them delays changes in HAProxy.
+ */
 const SERVERS_PER_SECOND = 200
 /** While no pool has traffic, the servers are read only once in this many seconds. */
 const IDLE_SECONDS = 5
-/** HAProxy lists about this many sessions a second. A longer list is asked for less often. */
+/** The budget for listing sessions, per second. With 1,000 open sessions, they are listed every 2 s. */
 const SESSIONS_PER_SECOND = 500
-/** The server in which requests wait while a pool has no other. */
+/** The name of the placeholder server at which requests wait while a pool has no real server. */
 const QUEUE = 'muster_queue'
 
 type OfServers = Pick<Sample, 'servers' | 'serverSpanMs' | 'isReloaded' | 'backups'>
@@ -39,12 +44,14 @@ type Change = ServerCounters & { readonly pool: string }
 /** Turns the counters of HAProxy's servers into one sample for each address of a pool. */
 export class ServerSampler {
   readonly #deps: ServerSamplerDeps
-  /** The keys of `rows` are `backend/server`. */
+  /**
+   * HAProxy's worker and its server counters at the last read. The keys of `rows` are `backend/server`.
+   */
   #last: { readonly pid: number | undefined; readonly rows: Map<string, ServerCounters> } | undefined
   #readAtMs = Number.NEGATIVE_INFINITY
   #serverCount = 0
   #backups: readonly BackupServer[] = []
-  /** The time up to which samples have told the traffic of servers. */
+  /** The time up to which earlier samples have reported the traffic of the servers. */
   #toldUntilMs: number | undefined
   #hasUntoldTraffic = false
   #long: ReadonlyMap<string, LongSessions> = new Map()
@@ -57,8 +64,9 @@ export class ServerSampler {
   }
 
   /**
-   * Call this each second. It asks HAProxy only if that is due. The first call counts no traffic.
-   * @param hasTraffic a pool has had requests since the last call
+   * Returns the traffic of the servers. Call this each second: it queries HAProxy only when a read is
+   * due. The first call counts no traffic.
+   * @param hasTraffic true if any pool has had requests since the last call
    */
   async read(nowMs: number, hasTraffic: boolean): Promise<OfServers> {
     this.#hasUntoldTraffic ||= hasTraffic
@@ -143,7 +151,10 @@ export class ServerSampler {
   }
 }
 
-/** Returns the row with the growth of its counters. @param earlier undefined for a server that is new in this worker */
+/**
+ * Returns `row`, with each counter replaced by its increase since `earlier`.
+ * @param earlier undefined for a server that is new in this HAProxy worker
+ */
 function changeSince(earlier: ServerCounters | undefined, row: ServerCounters): ServerCounters {
   const isNew = earlier === undefined || earlier.requests > row.requests
   if (isNew) return row
@@ -161,7 +172,10 @@ function backupsIn(changes: readonly Change[]): BackupServer[] {
   })
 }
 
-/** A free slot keeps the address of its last server. */
+/**
+ * True if a server slot in HAProxy is unused: in maintenance, and without traffic. The address does not
+ * show this, because a free slot keeps the address of its last server.
+ */
 function isFree(change: ServerCounters): boolean {
   return isInMaintenance(change) && change.open === 0 && COUNTERS.every(name => change[name] === 0)
 }
@@ -170,7 +184,10 @@ function isInMaintenance({ status }: ServerCounters): boolean {
   return status.startsWith('MAINT')
 }
 
-/** Weights each backend by its answers. Without answers, the slowest one counts. */
+/**
+ * Returns a server's mean answer time over its backends, weighted by their numbers of answers. If there
+ * were no answers, returns the highest mean.
+ */
 function meanMsOf(rows: readonly ServerCounters[]): number {
   const answers = sumOf(rows, 'answers')
   if (answers === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
@@ -186,7 +203,9 @@ function nameOf({ backend, server }: ServerCounters): string {
   return `${backend}/${server}`
 }
 
-/** The counts of pools are of use also without those of servers. */
+/**
+ * Swallows an error of HAProxy. A sample of the pools is still useful without the data of the servers.
+ */
 function ignoreHaproxyError(failure: unknown): undefined {
   if (!(failure instanceof MusterError)) throw failure
   return undefined

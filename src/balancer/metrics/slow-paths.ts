@@ -1,4 +1,7 @@
-/** Slow requests, grouped by their method and path. Visitors choose the paths, so all of it is limited. */
+/**
+ * Groups slow requests by method and path. Visitors can send any path, so all sizes and counts have
+ * limits.
+ */
 import { groupBy, sumOf } from '../../base/tools/index.ts'
 import * as z from 'zod'
 import { shown, whole } from './failures.ts'
@@ -8,12 +11,15 @@ export interface SlowPath {
   readonly method: string
   readonly path: string
   readonly count: number
-  /** The sum of their answer times, and the longest one. */
+  /** `totalMs` is the sum of the answer times, and `maxMs` is the longest answer time. */
   readonly totalMs: number
   readonly maxMs: number
 }
 
-/** The time from which an answer is slow. Quicker answers need no path, which saves most of the work. */
+/**
+ * An answer is slow if it takes at least this long. Only slow answers have their path recorded, which
+ * saves most of the work.
+ */
 export const SLOW_MS = 250
 
 /** Writes a slow path as a list of its values. */
@@ -28,7 +34,7 @@ export const SlowPathJson = z
     ([method, path, count, totalMs, maxMs]): SlowPath => ({ method, path, count, totalMs, maxMs }),
   )
 
-/** Adds up the answers of each path. Keeps the paths for which visitors have waited longest in all. */
+/** Adds up the slow answers of each path. Keeps the `countMax` paths with the highest total time. */
 export function mergeSlowPaths(paths: readonly SlowPath[], countMax: number): SlowPath[] {
   const merged = [...groupBy(paths, ({ method, path }) => `${method} ${path}`).values()].map(same => ({
     ...(same[0] as SlowPath),

@@ -3,7 +3,10 @@ import type { TrafficMetrics, TrafficHistory } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import { type PoolSample, perSecond, type ServerSample } from './sample.ts'
 
-/** HAProxy's mean covers 1,024 requests. With fewer than this in a second, it is minutes old. */
+/**
+ * The lowest rate of requests per second at which the mean answer time is shown. HAProxy's mean covers
+ * the last 1,024 requests, so at a lower rate it is minutes old.
+ */
 const ANSWER_RATE_MIN = 10
 const SECONDS_KEPT = 600
 /** The number of ten-second steps that are kept: one hour. */
@@ -25,7 +28,7 @@ export function failedOn({ errors, connectErrors, broken }: ServerSample): numbe
   return errors + connectErrors + broken
 }
 
-/** @param parts counts in `spanMs` */
+/** Adds up counts, and converts them to rates per second. @param parts the counts during `spanMs` */
 export function sumMetrics(
   parts: readonly Omit<TrafficMetrics, 'waiting'>[],
   spanMs: number,

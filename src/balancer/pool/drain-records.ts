@@ -1,4 +1,4 @@
-/** An operator's drain, and the servers that it means. `drain/drains.ts` stores the drains. */
+/** An operator's drain, and the servers that it applies to. `drain/drains.ts` stores the drains. */
 import { isRecordName, type NamedServer } from './names.ts'
 
 /** Says that an operator has drained a server. */
@@ -23,7 +23,7 @@ export function isServerName(text: unknown): text is string {
   return typeof text === 'string' && /^[A-Za-z0-9_.:[\]-]{1,136}$/.test(text)
 }
 
-/** Tells whether a drain means this server. A drain without a pool means it in all pools. */
+/** Tells whether a drain applies to this server. A drain without a pool applies in all pools. */
 export function appliesTo(drain: Pick<DrainRecord, 'server' | 'pool'>, server: NamedServer): boolean {
   const isInPool = drain.pool === undefined || drain.pool === server.pool
   return isInPool && isRecordName(drain.server, server)

@@ -15,22 +15,26 @@ export function toNamedServer(pool: string, name: string, address: string): Name
 }
 
 /**
- * Tells whether `name` means this server in a drain record. Agents of all versions must agree.
+ * Tells whether the `name` in a drain record refers to this server. Agents of all versions must give the
+ * same answer.
  */
 export function isRecordName(name: string, server: NamedServer): boolean {
   return [server.name, memberOf(server), formatAddress(server)].includes(name)
 }
 
-/** Tells whether a typed name, for example `10.0.0.2` or `web/web-2`, means this server. */
+/**
+ * Tells whether a name that an operator has typed, such as `10.0.0.2` or `web/web-2`, refers to this
+ * server.
+ */
 export function matchesName(typed: string, server: NamedServer): boolean {
   const name = typed.startsWith(`${server.pool}/`) ? typed.slice(server.pool.length + 1) : typed
   return isRecordName(name, server) || [`${memberOf(server)}:${server.port}`, server.ip].includes(name)
 }
 
 /**
- * Converts a typed name to the name for drain records and event log searches.
- * @returns `server`: the converted name, or the typed one if it is unknown or ambiguous. `pool`:
- *   the typed pool, left out if the member is only in this pool
+ * Converts a name that an operator has typed to the form that drain records and the event log use.
+ * @returns `server`: the converted name, or the typed name if it is unknown or ambiguous. `pool`: the
+ * typed pool. It is left out if the member has servers in no other pool
  */
 export function resolveServer(
   typed: string,

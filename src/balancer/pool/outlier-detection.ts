@@ -13,18 +13,22 @@ import { isListed, isServing, type Server } from './server.ts'
 import { scaledWeights, SlowServers } from './slow-servers.ts'
 
 /**
- * A fault that outlier detection sees now. A bad server then gets less traffic, or is ejected. A fault of a
- * whole pool is only reported. `forMs`: the rest of the ejection.
+ * A fault that outlier detection sees now. A bad server then gets less traffic, or is ejected. A fault
+ * of a whole pool is only reported. `forMs`: the remaining time of the ejection.
  */
 export type Detection = { readonly pool: string } & (
   | { readonly detector: 'flapping'; readonly server: string; readonly forMs: number }
   | ({ readonly detector: 'outlier'; readonly server: string } & Outlier)
   /** `share`: the part of its usual traffic that the server still gets, 0.5 or 0.25. */
   | { readonly detector: 'slow server'; readonly server: string; readonly share: number }
-  /** No server answers a request or its probe. So none is an outlier, and nobody knows why. */
+  /**
+   * No server of the pool answers requests or probes. So no single server is an outlier, and the cause
+   * is unknown.
+   */
   | { readonly detector: 'silent pool'; readonly server?: never; readonly hasOpenRequests: boolean }
   /**
-   * `failed`: servers in traffic that belong to failed members. `of`: all servers of the pool.
+   * Many members have failed at once. `failed`: the number of their servers that are still in traffic.
+   * `of`: the number of all servers of the pool.
    */
   | {
       readonly detector: 'mass disappearance'
@@ -37,7 +41,8 @@ export type Detection = { readonly pool: string } & (
 export type DetectionChange = Detection & { readonly isActing: boolean }
 
 /**
- * This many failures in `WINDOW_MS` cause a server's first ejection. Then each failure causes one.
+ * This many failures in `WINDOW_MS` cause a server's first ejection. After that, each further failure
+ * causes another ejection.
  */
 const FAILURES_MAX = 3
 const WINDOW_MS = 60_000
@@ -47,8 +52,8 @@ const FORGET_AFTER_MS = 10 * 60_000
 /** Maximum number of servers with stored failures. The oldest entry is deleted first. */
 const SERVERS_MAX = 4_096
 /**
- * A pool is silent after `msMin`, if `openMin` requests are open. One is too few: a slow request can block
- * the only worker.
+ * A pool counts as silent if it has answered nothing for `msMin`, and has at least `openMin` open
+ * requests. One open request is not enough, because a slow request can block the only worker.
  */
 const SILENT = { msMin: 1_500, openMin: 3 }
 
@@ -65,19 +70,20 @@ interface Failures {
 }
 
 /**
- * The outlier detection of all pools. It ejects servers that flap. `Outliers` ejects those that hang or fail,
- * and `SlowServers` lowers weights. It also finds pools that are silent, or lose many servers at once.
+ * The outlier detection of all pools. It ejects servers that flap. `Outliers` ejects servers that hang
+ * or fail, and `SlowServers` lowers weights. This class also finds pools that are silent, or lose many
+ * servers at once.
  *
  * Each time a server fails, requests are lost. So a server that fails repeatedly is ejected for a while
- * before it gets traffic again. Each ejection is twice as long as the previous one, similar to
- * BGP's route flap damping (RFC 2439).
+ * before it gets traffic again. Each ejection is twice as long as the previous one, similar to BGP's
+ * route flap damping (RFC 2439).
  */
 export class OutlierDetection {
   readonly #failures = new Map<string, Failures>()
   readonly #slowServers = new SlowServers()
   /** The outlier detection of each pool, by its name. */
   #outliers = new Map<string, Outliers>()
-  /** Maps a pool to the time since which all its probes have been late. */
+  /** Maps a pool to the time since which none of its servers has answered a request or a probe. */
   #silentSinceMs = new Map<string, number>()
   #silentPools: Detection[] = []
   #traffic: ReadonlyMap<string, Traffic> = new Map()
@@ -110,15 +116,18 @@ export class OutlierDetection {
     this.#failures.delete(key)
   }
 
-  /** True if the server had many requests in the last sample, and answered. Then a late connection is no failure. */
+  /**
+   * True if the server had many requests in the last sample, and answered. If such a server goes down,
+   * its connections were only late, so no failure is recorded.
+   */
   isBusy(key: string): boolean {
     return isBusy(this.#traffic.get(key) ?? NO_TRAFFIC)
   }
 
   /**
    * Judges the servers by their traffic. Call it once a second.
-   * @param traffic by `Server.key`. Servers without traffic may be missing
-   * @param checking the keys of the servers for which HAProxy's check waits
+   * @param traffic the traffic by `Server.key`. Servers without traffic may be missing
+   * @param checking the keys of the servers that have not answered HAProxy's running check yet
    */
   sample(
     servers: readonly Readonly<Server>[],
@@ -179,7 +188,10 @@ export class OutlierDetection {
     return [...this.#outliers.values()].flatMap(outliers => outliers.probed())
   }
 
-  /** A slow server gets only a `share` of its usual traffic. */
+  /**
+   * Sets each server's `weight` for HAProxy, so that a slow server gets only a share of its usual
+   * traffic.
+   */
   setWeights(servers: readonly Server[]): void {
     for (const pool of groupBy(servers, ({ wanted }) => wanted.pool).values()) {
       const shares = pool.map(({ key, wanted: { weight } }) => ({
@@ -206,7 +218,11 @@ export class OutlierDetection {
   }
 }
 
-/** A server whose checks fail is out for that reason. In maintenance, HAProxy does not check it. */
+/**
+ * Tells whether outlier detection judges a server. It skips a server whose checks fail, because that
+ * server is already out of traffic. An ejected server in maintenance is judged, because HAProxy does not
+ * check it.
+ */
 function isJudged(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision
   if (reason.code === 'ejected') return server.downSinceMs === undefined
@@ -230,7 +246,10 @@ function massDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
   })
 }
 
-/** Finds the detections that have begun or ended between two lists of reports. A new verdict about an outlier counts as a start. */
+/**
+ * Finds the detections that have begun or ended between two lists of reports. If the verdict about an
+ * outlier has changed, that detection counts as begun again.
+ */
 export function detectionChanges(
   before: readonly Detection[],
   now: readonly Detection[],

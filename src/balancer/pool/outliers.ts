@@ -23,7 +23,10 @@ export interface Traffic {
 
 export const NO_TRAFFIC: Traffic = { requests: 0, answers: 0, errors: 0, broken: 0, open: 0, meanMs: 0 }
 
-/** True if a server answers, and has enough requests to fill a backlog of connections. Python's `socketserver` has 5 places. */
+/**
+ * True if a server answers, and has enough open requests to fill a small listen backlog. The backlog of
+ * Python's `socketserver` holds only 5 connections.
+ */
 export function isBusy({ answers, open }: Traffic): boolean {
   return answers > 0 && open >= 5
 }
@@ -32,7 +35,7 @@ export function isBusy({ answers, open }: Traffic): boolean {
 export interface SampledServer {
   readonly key: string
   readonly traffic: Traffic
-  /** HAProxy's health check waits for this server now. */
+  /** True if HAProxy has started a health check, and the server has not answered it yet. */
   readonly isChecking?: boolean | undefined
 }
 
@@ -40,7 +43,10 @@ export interface OutlierSettings {
   /** The pool's `check.timeout` and `timeouts.server`, ms. */
   readonly checkMs: number
   readonly serverMs: number
-  /** A visitor can choose his server, by a cookie or a hash. So he can make any server look worse than its peers. */
+  /**
+   * True if visitors can choose their server, by a cookie or a hash. A visitor could then cause errors
+   * on one server, and make it look worse than its peers.
+   */
   readonly canVisitorsChoose?: boolean
 }
 
@@ -49,9 +55,12 @@ export const OUTLIER_CAUSES = ['hung', 'failing'] as const
 /** The verdict about a server. `hung`: it holds requests, and answers none. `failing`: it answers errors. */
 export interface Outlier {
   readonly cause: (typeof OUTLIER_CAUSES)[number]
-  /** False if the pool cannot spare the server, or if the others are no better. */
+  /**
+   * True if the server is out of traffic. False if the pool cannot spare it, or the other servers are no
+   * better.
+   */
   readonly isEjected: boolean
-  /** The fault has lasted, so only a new process will help. */
+  /** True if the fault has lasted so long that only a restart of the server will help. */
   readonly isConfirmed: boolean
 }
 
@@ -60,30 +69,50 @@ const PROBE_AFTER_MS_MAX = 2_000
 /** The shortest and the longest wait for the answer to a probe. Samples are about 1 s apart. */
 const PROBE_MS_MIN = 900
 const PROBE_MS_MAX = 5_000
-/** Garbage collection or a slow page can block a server for seconds. After this time, it hangs. */
+/**
+ * The minimum time until a fault counts as confirmed. Garbage collection or a slow page can block a
+ * healthy server for several seconds.
+ */
 const CONFIRM_MS_MIN = 10_000
-/** The time within which all servers answer again when a database comes back, or an overload ends. */
+/**
+ * The delay between a peer's answer to a probe and the confirmation that a silent server hangs. After a
+ * shared fault, such as a database outage or an overload, all servers answer again within this time.
+ */
 const WITNESS_MS = 7_000
-/** Muster also probes this many good servers. They show whether the probe fails everywhere. */
+/**
+ * The number of healthy servers that are probed beside an outlier. These witnesses show whether the
+ * probe fails on all servers.
+ */
 const WITNESSES = 2
-/** A server counts as answering for this long after a good answer. It is shorter than a confirmation takes. */
+/**
+ * A server counts as answering for this long after a good answer. This time is shorter than
+ * `CONFIRM_MS_MIN`.
+ */
 const ANSWERING_MS = 5_000
-/** Fewer errors say nothing. Envoy's `consecutive_5xx` has the same default. */
+/** The minimum number of errors for an ejection. Envoy's `consecutive_5xx` has the same default. */
 const ERRORS_MIN = 5
 /** The number of errors above which all counts are halved. So a long outage of all servers is soon forgotten. */
 const ERRORS_MAX = 200
-/** The two-proportion z-test must give 4 standard deviations. Chance does that once in 30,000 tests. */
+/**
+ * The minimum z² of the two-proportion z-test that compares a server with its peers. It means 4 standard
+ * deviations, which chance reaches once in 30,000 tests.
+ */
 const Z_SQUARED_MIN = 16
-/** A server stays if its good answers reach this share of the mean of its peers. Its errors do not matter then. */
+/** A server is not ejected for errors while its good answers exceed this share of its peers' mean. */
 const GOOD_SHARE_MAX = 0.6
-/** The first ejection for errors. Each further one in a row is twice as long. */
+/**
+ * The duration of an ejection for errors. It starts at `minMs`, and doubles with each ejection in a row.
+ */
 const EJECTION = { minMs: 10_000, maxMs: 60_000 }
-/** A server whose probe also fails is tried again after this time. After this time without an ejection, its count begins at 0. */
+/**
+ * The duration of an ejection if the server's probe fails, too. Also the time without an ejection after
+ * which a server's count of ejections is reset.
+ */
 const RETRY_MS = 5 * 60_000
 /** The number of ejections that confirms a fault, if there was no good answer between them. */
 const EJECTIONS_TO_CONFIRM = 3
 
-/** The requests of one server and of its peers in the same time. */
+/** The numbers of bad and good requests of one server and of its peers, in the same period. */
 interface Comparison {
   bad: number
   good: number
@@ -96,7 +125,10 @@ interface Silence extends Comparison {
   readonly sinceMs: number
 }
 
-/** A fault that is being watched. A peer is its witness if it has passed a probe since. */
+/**
+ * A suspected fault of a server. `witnessedAtMs` is the time at which a peer first passed a probe during
+ * the fault. That shows that the fault does not affect all servers.
+ */
 interface Suspicion {
   readonly sinceMs: number
   witnessedAtMs?: number
@@ -104,14 +136,20 @@ interface Suspicion {
 
 interface History {
   meanMs: number
-  /** Requests that wait for their answer. An answered probe excuses those that are there: they may be long polls. */
+  /**
+   * The number of requests that wait for their answer. When the server answers a probe, the waiting
+   * requests become `excused`, because they may be long polls.
+   */
   unanswered: number
   excused: number
   silence: Silence | undefined
-  /** Defined while a probe waits, and nothing is answered. */
+  /** Defined while the server has answered neither the running probe nor any request. */
   probing: Suspicion | undefined
   didProbeFail: boolean
-  /** Defined while at least a third of the server's answers are errors. */
+  /**
+   * The counts since the server's errors began. Defined while at least a third of its answers are
+   * errors.
+   */
   errors: Comparison | undefined
   /** Errors since the last sample in which most answers were good. */
   errorsInARow: number
@@ -125,8 +163,8 @@ interface History {
 }
 
 /**
- * Finds the outliers of one pool. Pure: the owner gives it a sample each second, and probes the servers that it names.
- * It never ejects the last server, or more than half of the servers.
+ * Finds the outliers of one pool. Pure: the caller passes a sample each second, and probes the servers
+ * that `probed` returns. This class never ejects the last server, or more than half of the servers.
  */
 export class Outliers {
   readonly #histories = new Map<string, History>()
@@ -150,7 +188,7 @@ export class Outliers {
     return this.#histories.get(key)?.verdict
   }
 
-  /** Forgets a server that has left the pool. The next one at its address is another process. */
+  /** Forgets a server that has left the pool. The next server at that address is another process. */
   forget(key: string): void {
     this.#histories.delete(key)
   }
@@ -224,7 +262,9 @@ export class Outliers {
 
 type Limits = ReturnType<typeof limitsOf>
 
-/** A pool of slow pages gets more time. */
+/**
+ * Computes the time limits for judging a pool's servers. They grow with the pool's mean response time.
+ */
 function limitsOf(
   all: readonly History[],
   { checkMs, serverMs, canVisitorsChoose = false }: OutlierSettings,
@@ -267,7 +307,9 @@ function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
   return { cause: ejection.cause, isEjected: true, isConfirmed }
 }
 
-/** Begins an ejection if the server's errors or its unanswered requests are too many, compared with its peers. */
+/**
+ * Begins an ejection if the server has too many errors or unanswered requests, compared with its peers.
+ */
 function ejectionOf(
   history: History,
   peerCount: number,
@@ -297,18 +339,24 @@ function hasServedItsTime(history: History, nowMs: number): boolean {
   return nowMs >= (failsAlone(history) ? sinceMs + RETRY_MS : untilMs)
 }
 
-/** True if the server's probe gets an error, and that of a peer does not. */
+/** True if the server answers its probe with an error, while a peer passes its probe. */
 function failsAlone({ didProbeFail, ejection }: History): boolean {
   return didProbeFail && ejection?.witnessedAtMs !== undefined
 }
 
-/** A good answer outweighs any errors that a visitor may have asked for. Only the probe is Muster's own evidence. */
+/**
+ * Clears a server's errors and ends its ejection after a good answer, because a visitor may have caused
+ * the errors on purpose. The ejection stays if only this server fails Muster's own probe.
+ */
 function acquit(history: History, nowMs: number): void {
   history.errors = undefined
   if (history.ejection !== undefined && !failsAlone(history)) endEjection(history, nowMs)
 }
 
-/** The next ejection needs new evidence. */
+/**
+ * Ends an ejection, and resets the counts of errors and silence. So the next ejection needs new
+ * evidence.
+ */
 function endEjection(history: History, nowMs: number): void {
   history.ejection = history.errors = history.silence = undefined
   history.errorsInARow = 0

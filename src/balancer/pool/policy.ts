@@ -8,7 +8,7 @@ export interface DecisionContext {
   /** The time of the first successful join. Undefined until then. */
   readonly joinedAtMs: number | undefined
   readonly drainTimeoutMs: number
-  /** This agent also probes new `plain` servers, whose member runs only Serf. */
+  /** True if this agent also probes new `plain` servers, whose member runs only Serf. */
   readonly probesPlain: boolean
   /** Another alive member that now has the server's address and port. */
   readonly newOwner: string | undefined
@@ -20,9 +20,12 @@ export interface DecisionContext {
   readonly announcedServing: number
   /** Number of servers in the pool that take traffic, and are neither outdated nor draining. */
   readonly currentServing: number
-  /** A list of the pool that has not been read yet. */
+  /** The name of a server list of the pool, such as a file, that has not been read yet. */
   readonly unreadList: string | undefined
-  /** The server has had a break while its list cannot be read, and the pool can spare it. */
+  /**
+   * True if the server has been down while its list cannot be read, and the pool can spare it. Another
+   * program may have its address now.
+   */
   readonly isDoubted?: boolean
   /** The member has another server in the pool, which will take traffic soon. */
   readonly hasSuccessor: boolean
@@ -37,17 +40,22 @@ export interface DecisionContext {
   readonly ejectedUntilMs: number | undefined
   /** Defined if the server hangs or fails. */
   readonly outlier?: Outlier | undefined
-  /** The line of the user's template that has the server with `disabled`. */
+  /** The file and line at which the user's template lists the server with `disabled`. */
   readonly disabledAt?: string | undefined
 }
 
 /** How long a server stays while no member announces it. */
 const GRACE_PERIOD_MS = 60_000
-/** A host can be gone for this long before its member has failed: 4 to 10 s are usual. */
+/**
+ * The longest time from a host's death until the ring marks its member as failed. 4 to 10 s are usual.
+ */
 export const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
 const HANDOVER_MS = 5_000
-/** Nomad and DNS list a server before it listens. For this long, that is no fault. */
+/**
+ * The time in which a newly listed server may fail its probes without counting as a fault. Nomad and DNS
+ * list a server before it listens.
+ */
 const START_MS = 30_000
 const DRAIN_POLL_MS = 100
 const UNLISTED_POLL_MS = 250
@@ -56,8 +64,9 @@ const UNLISTED_POLL_MS = 250
 export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
 
 /**
- * Decides about one server. If its member has failed, it stays in traffic while its checks pass
- * without a break. It is removed only if another member has its address. An outdated server is the last resort.
+ * Decides which state one server should have. If its member has failed, the server stays in traffic as
+ * long as its checks have never failed. It is removed only if another member takes its address. An
+ * outdated server gets traffic only as the last resort.
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
   const decision = decideByLiveness(server, context)
@@ -76,16 +85,19 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
 }
 
 /**
- * Tells whether a pool can do without the servers that have had a break while their list fails. Most of them
- * have only restarted. With one server left, its stop would lose requests. With less than half, the load could.
+ * Tells whether a pool can spare the servers that have been down while their list cannot be read. Most
+ * of these servers have only restarted, so they stay out only if enough other servers remain:
+ * - at least two, because a stop of the only remaining server would lose requests
+ * - at least half of the pool, because the load could be too high for fewer servers
  */
 export function canSpare(unbrokenServing = 0, poolSize = 0): boolean {
   return unbrokenServing >= Math.max(2, poolSize / 2)
 }
 
 /**
- * An ejected server keeps its sticky clients, because it may answer again in a moment. When the fault is confirmed,
- * they leave it, too, also while its member drains it.
+ * Decides about a server that outlier detection has ejected. At first the server is only drained. So it
+ * keeps its sticky clients, because it may answer again in a moment. When the fault is confirmed, the
+ * server goes into maintenance and loses these clients, even if its member is draining it.
  */
 function decideEjection(decision: Decision, { outlier, othersServing }: DecisionContext) {
   if (outlier?.isEjected !== true || othersServing === 0) return undefined
@@ -143,8 +155,9 @@ function waitsForProbe(
 }
 
 /**
- * A member that changes its port stops announcing the old server before the new one is ready.
- * HAProxy keeps the old one until then if no other server of the pool takes traffic.
+ * Decides about a server that its alive member no longer announces. Usually the server is removed at
+ * once. But a member that changes its port withdraws the old server before the new server is ready. If
+ * no other server of the pool takes traffic, the old server stays until then, at most for `HANDOVER_MS`.
  */
 function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): Decision {
   const dueMs = server.livenessSinceMs + HANDOVER_MS
@@ -155,8 +168,9 @@ function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): De
 }
 
 /**
- * A list can replace all servers at once, and a pool can change its provider. Then the old servers stay
- * until a new one takes traffic, or until the time is up. It is never up while a list is unread.
+ * Decides about a server that no provider lists any more. A list can replace all servers at once, and a
+ * pool can change its provider. So the old servers stay until a new server takes traffic, or until
+ * `GRACE_PERIOD_MS` is over. That period does not end while a list of the pool has not been read.
  */
 function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Decision {
   const { nowMs, stayingServing, unreadList } = context
@@ -168,7 +182,11 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
   return { ...keep('ready', { code: 'unlisted-waits' }), recheckAtMs: nowMs + UNLISTED_POLL_MS }
 }
 
-/** A registry can lose its data, or touch with a node. But after a break, an untrusted peer may have the server's address. */
+/**
+ * Decides about a server that its list has lost, perhaps by mistake: a registry can lose its data, or
+ * its contact with a node. The server stays in traffic while it works. Once it has been down, it stays
+ * out, because an untrusted peer may have its address.
+ */
 function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
   const isSilent = failedProbes >= FAILED_PROBES_MAX
@@ -180,9 +198,10 @@ function decideLostByList(server: Readonly<Server>, context: DecisionContext, li
 }
 
 /**
- * Perhaps only the network between the agents has failed, so the server stays while it works. But
- * after a break, the program that answers at its address can be an untrusted peer. Then only the
- * member's agent brings it back, even if it is the last server (docs/decisions/0021).
+ * Decides about a server whose member has failed. Perhaps only the network between the agents has
+ * failed, so the server stays while it works. But once it has been down, an untrusted peer may answer at
+ * its address. Then the server stays out until its member's agent is back, even if it is the last server
+ * (docs/decisions/0021).
  */
 function decideFailed(server: Readonly<Server>, context: DecisionContext): Decision {
   const { wanted, decision, uncheckedAddress, lastDownMs = Number.NEGATIVE_INFINITY } = server
@@ -208,10 +227,10 @@ function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'conta
 }
 
 /**
- * Decides about a server in HAProxy that no member announces. It waits until this agent has joined the
- * ring and read the pool's lists. If members have announced less than half of HAProxy's servers, the
- * ring may be split. Then the server stays while its checks pass. After a break an untrusted peer may
- * have its address, so it goes at once.
+ * Decides about a server in HAProxy that no member announces. The server stays until this agent has
+ * joined the ring and read the pool's lists. If members have announced less than half of HAProxy's
+ * servers, the ring may be split. Then the server stays while its checks pass. Once the server has been
+ * down, it is drained and removed at once, because an untrusted peer may have its address.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {
   const { nowMs, joinedAtMs, wasMemberKnown, halfClaimedAtMs, othersServing, unreadList } = context

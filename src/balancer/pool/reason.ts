@@ -27,7 +27,10 @@ type Cause =
   | { readonly code: 'ejected-flapping'; readonly forMs: number }
   /** The server hangs or fails, while others of its pool answer. */
   | { readonly code: 'ejected'; readonly cause: Outlier['cause'] }
-  /** An operator has drained the server's host, which stops the server when another host has replaced it. */
+  /**
+   * An operator has drained the server's host. That host stops the server when another host runs a
+   * replacement.
+   */
   | { readonly code: 'host-drained'; readonly by: string }
   /** The server's host has missed a deploy, and servers with the new version take traffic. */
   | { readonly code: 'outdated' }
@@ -56,7 +59,10 @@ type Cause =
    * - `failed-down`: the checks have failed, so the server stays out until its agent is back
    */
   | { readonly code: 'failed' | 'failed-unproven' | 'failed-draining' | 'failed-down' }
-  /** The agent was the main process of a container, and something else has its address now. */
+  /**
+   * The member's agent was the main process of a container that has ended. Something else has its
+   * address now.
+   */
   | { readonly code: 'container-gone' }
   /** The member has failed. HAProxy does not check the server, so probes by this agent decide. */
   | { readonly code: 'failed-answers' | 'failed-silent' }
@@ -69,34 +75,46 @@ type Cause =
    * - `unclaimed-last`: no other server of the pool takes traffic
    */
   | { readonly code: 'unclaimed-unjoined' | 'unclaimed-unknown' | 'unclaimed-last' }
-  /** The server is drained, then removed, because its member left, or no provider has it. */
+  /** The server is drained, then removed, because its member has left, or no provider lists it. */
   | {
       readonly code: 'left' | 'unclaimed-leaves' | 'unlisted'
       /** How many requests the server still has, if known. */
       readonly requests: number | undefined
-      /** The drain's time limit, if the drain has reached it. Event logs contain this name. */
+      /**
+       * The drain's time limit, if the drain has reached it. Stored event logs contain this field's
+       * name.
+       */
       readonly lateMs?: number
     }
   /**
-   * - `listed`: the list has the server
-   * - `list-new`: it has just got the server, which has not answered a probe yet
+   * The server comes from a list, such as a file or a registry.
+   * - `listed`: the server is in the list
+   * - `list-new`: the server is new in the list, and has not answered a probe yet
    * - `unclaimed-unread`: the server is in HAProxy, and stays because the list has not been read yet
    */
   | { readonly code: 'listed' | 'list-new' | 'unclaimed-unread'; readonly list: string }
-  /** The list has the server, but not for new requests. `why` follows the list's name in a sentence. */
+  /**
+   * The list has the server, but says that it must get no new requests. `why` is the rest of a sentence
+   * that begins with the list's name.
+   */
   | { readonly code: 'list-drains'; readonly list: string; readonly why: string }
   /**
-   * The list has lost the server or its node, perhaps by mistake. It stays while it works.
-   * `list-lost-down`: it has stopped working, and stays out until the list has it again.
+   * The server or its node has vanished from the list, perhaps by mistake.
+   * - `list-lost`: the server still works, and stays in traffic
+   * - `list-lost-down`: the server has stopped working, and stays out until it is in the list again
    */
   | { readonly code: 'list-lost' | 'list-lost-down'; readonly list: string }
-  /** The server has had a break while its list cannot be read. It stays out while the pool can spare it. */
+  /**
+   * The server has been down while its list cannot be read. It stays out as long as the pool can spare
+   * it.
+   */
   | { readonly code: 'list-unknown-down'; readonly list: string }
-  /** No provider of its pool has the server. It stays until another server takes traffic. */
+  /** No provider of the pool lists the server. The server stays until another server takes traffic. */
   | { readonly code: 'unlisted-waits' }
   /** Another member now has the server's address. */
   | { readonly code: 'replaced'; readonly by: string }
   /**
-   * The server should take traffic. `not-placed`: it does not, because it is not in HAProxy yet.
+   * The state in HAProxy of a server that should take traffic. `not-placed`: HAProxy does not have it
+   * yet.
    */
   | { readonly code: 'checks-pass' | 'checks-fail' | 'maintenance' | 'not-placed' }

@@ -181,7 +181,10 @@ export const from = settings({
 
 export type From = z.output<typeof from>
 
-/** Returns the keys of `from` whose orchestrator runs the servers, and can change their number. */
+/**
+ * Returns the keys in `from` that name an orchestrator, which runs the pool's servers and can scale
+ * them.
+ */
 export function orchestratorsIn(given: From | null | undefined): string[] {
   const orchestrators = Object.keys(given ?? {}).filter(key =>
     ['swarm', 'nomad', 'kubernetes'].includes(key),

@@ -18,20 +18,20 @@ export type MemberStates = ReadonlyMap<string, 'alive' | 'failed' | 'left' | 're
 
 /** Describes a pool that takes servers from lists, such as a file. */
 export interface PoolLists {
-  /** Members can have servers in the pool, too. */
+  /** True if members of the ring can have servers in the pool, too. */
   readonly hasRing: boolean
-  /** Names a list that this agent has not read yet. */
+  /** The name of a list that this agent has not read yet. Undefined if all lists have been read. */
   readonly unread: string | undefined
   /** Maps each list that cannot be read now to the time of its first failure. */
   readonly failing?: ReadonlyMap<string, number>
 }
 
-/** A server in these states can only be removed, unless its member announces it again. */
+/** The values of `liveness` that lead to a server's removal, unless its member announces it again. */
 const FINAL_LIVENESS: ReadonlySet<string> = new Set(['left', 'withdrawn', 'reaped', 'unlisted'])
 
 /** The result of one decision about all servers. */
 export interface Decided {
-  /** Copies, which the table does not change later. */
+  /** The servers with their decisions. They are copies, which the table does not change later. */
   readonly servers: readonly Readonly<Server>[]
   /** Servers that were just removed from the table. HAProxy must put them into maintenance. */
   readonly removed: readonly Readonly<Server>[]
@@ -48,7 +48,7 @@ export class ServerTable {
   disabledAt: ((server: WantedServer) => string | undefined) | undefined
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
-  /** Adopted servers whose `liveness` has always been `unclaimed`. */
+  /** The keys of the servers adopted from a former agent that no member or list has claimed yet. */
   readonly #neverClaimedKeys = new Set<string>()
   #adoptedCount = 0
   /** The time at which half of the adopted servers had been claimed, in ms of the clock. */
@@ -75,7 +75,10 @@ export class ServerTable {
     return this.all().map(server => ({ ...server }))
   }
 
-  /** True if the pool has no members, and all its lists have been read. So all its servers are known. */
+  /**
+   * True if the pool takes servers only from lists, and all lists have been read. So all its servers are
+   * known.
+   */
   isFullyListed(pool: string): boolean {
     const lists = this.lists.get(pool)
     return lists !== undefined && !lists.hasRing && lists.unread === undefined
@@ -90,7 +93,10 @@ export class ServerTable {
     this.#neverClaimedKeys.add(server.key)
   }
 
-  /** Updates the announced servers. If `wanted` lacks a known server, `members` tells why. */
+  /**
+   * Updates the announced servers. If a known server is missing in `wanted`, its member's state in
+   * `members` gives the reason.
+   */
   update(wanted: readonly WantedServer[], members: MemberStates | undefined, nowMs: number): void {
     const announced = new Map<string, WantedServer>()
     for (const server of wanted) {
@@ -207,7 +213,7 @@ export class ServerTable {
     return { servers: this.snapshot(), removed, recheckAtMs }
   }
 
-  /** False if a probe can tell nothing new, because the server is proven and nobody has lost it. */
+  /** Tells whether a server needs probes: it has not passed one yet, or its `liveness` is `failed`. */
   needsProbe(key: string): boolean {
     const server = this.#servers.get(key)
     return server !== undefined && (!server.isProven || server.liveness === 'failed')
@@ -225,7 +231,10 @@ export class ServerTable {
       : before.failedProbes < FAILED_PROBES_MAX
   }
 
-  /** Trusts the checks of a failed member's server again, because an operator knows that it is no untrusted peer. */
+  /**
+   * Lets a failed member's server return to traffic when its checks pass. An operator has confirmed that
+   * the address still belongs to this server, not to an untrusted peer.
+   */
   readmit(pool: string, endpoint: string): void {
     const server = this.get(pool, endpoint)
     if (server?.decision.isDead !== true) return
@@ -287,14 +296,17 @@ export class ServerTable {
     }
   }
 
-  /** True if the server has had a break that its list could not tell. A silent list is noticed late, too. */
+  /**
+   * True if the server has been down while its list cannot be read. The `DETECTION_MS` before the list's
+   * first failure count, too, because the failure of a list is noticed late.
+   */
   #isDoubted({ wanted: { pool, source }, lastDownMs }: Server): boolean {
     if (lastDownMs === undefined || source?.list === undefined) return false
     const sinceMs = this.lists.get(pool)?.failing?.get(source.list)
     return sinceMs !== undefined && lastDownMs > sinceMs - DETECTION_MS
   }
 
-  /** Maps `ip:port` to the name of the server that an alive member has there, in any pool. */
+  /** Maps the `ip:port` of each server of an alive member to the server's name. Covers all pools. */
   #aliveOwners(): Map<string, string> {
     const alive = this.all().filter(({ liveness, wanted }) => liveness === 'alive' && !isListed(wanted))
     return new Map(alive.map(({ endpoint, wanted }) => [endpoint, wanted.name]))

@@ -17,17 +17,22 @@ export interface Decision {
   readonly isRemoved?: boolean
   /** The time of the next decision even if nothing happens, in ms of the clock. */
   readonly recheckAtMs?: number
-  /** An untrusted peer may have the server's address. When its agent is back, the server must pass a probe first. */
+  /**
+   * True if the server stays out because an untrusted peer may have its address. When the member's agent
+   * is back, the server must pass a probe first.
+   */
   readonly isDead?: boolean
   /** The server is draining and will be removed when it has no requests left. */
   readonly isLeaving?: boolean
 }
 
 /**
- * The state of a server's member in the ring. A `failed` member's server may still work, so
- * HAProxy's checks decide. `withdrawn`: the member is alive, but no longer announces the server.
- * `reaped`: the ring has deleted the member. A server without a member is `alive` while a
- * list has it. `unlisted`: no provider of its pool has the server any more.
+ * The state of a server's member in the ring. A server without a member is `alive` while it is in a
+ * list.
+ * - `failed`: the server may still work, so HAProxy's checks decide
+ * - `withdrawn`: the member is alive, but no longer announces the server
+ * - `reaped`: the ring has deleted the member
+ * - `unlisted`: no provider of the pool lists the server any more
  */
 export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'unlisted'
 
@@ -35,11 +40,13 @@ export type Liveness = 'alive' | 'failed' | 'left' | 'withdrawn' | 'reaped' | 'u
 export interface Source {
   /** For example `ring`, `docker` or `file`. */
   readonly provider: string
-  /** Names the list for people, for example by the path of a file. Undefined if the server belongs to a member. */
+  /**
+   * The list's name for people, such as the path of a file. Undefined if the server belongs to a member.
+   */
   readonly list?: string | undefined
 }
 
-/** A server as its provider gives it. A member or a list can say anything: check it with `refusalOf`. */
+/** A server as its provider gives it. The values are untrusted input: check them with `refusalOf`. */
 export interface WantedServer {
   readonly pool: string
   /** The member's name, or `member:port` if the member has several servers in the pool. */
@@ -56,18 +63,20 @@ export interface WantedServer {
   readonly drain?: Reason
   readonly liveness: Liveness
   /**
-   * The result of the balancer's own pings to the member's agent. Undefined: they tell nothing.
-   * `silent`: no answer since the member has joined or failed. `gone`: the agent was the main
-   * process of a container, and its port refuses pings.
+   * The result of the balancer's own pings to the member's agent. Undefined if the pings prove nothing.
+   * - `silent`: the agent has not answered since the member has joined or failed
+   * - `gone`: the agent was the main process of a container, and its port refuses pings
    */
   readonly agent?: 'answers' | 'silent' | 'gone' | undefined
   /** The server's host has missed a deploy. The server gets traffic only as the last resort. */
   readonly isOutdated?: boolean | undefined
-  /** The server's list gives it a lower priority. It gets traffic only as the last resort, too. */
+  /** The server's list gives it a lower priority. The server gets traffic only as the last resort. */
   readonly isBackup?: boolean | undefined
-  /** The server is a container that only its labels have put into the pool. */
+  /** True if the server is a container that is in the pool only because of its labels. */
   readonly isLabeled?: boolean | undefined
-  /** Undefined for a server that was found in HAProxy, until a provider has it. */
+  /**
+   * The server's provider. Undefined for a server that was found in HAProxy, until a provider lists it.
+   */
   readonly source?: Source | undefined
 }
 
@@ -83,7 +92,7 @@ export interface ObservedServer {
   /** The server's checks pass, or it has none. Always false in maintenance. */
   readonly isUp: boolean
   readonly isChecked: boolean
-  /** A check has begun, and waits for the server. */
+  /** True if HAProxy has started a check, and the server has not answered it yet. */
   readonly isChecking?: boolean
   /** Running and queued requests and tunnels. Undefined unless HAProxy's statistics were read. */
   readonly sessions?: number
@@ -112,7 +121,10 @@ export interface Server {
   downs: number
   /** The time at which checks began to fail, in ms of the clock. Undefined if they pass, or in maintenance. */
   downSinceMs: number | undefined
-  /** The last time when checks failed, if the server has worked before and its agent has not come back since. */
+  /**
+   * The last time at which the server was seen down after it had worked. It is cleared when the member's
+   * agent comes back.
+   */
   lastDownMs: number | undefined
   /** Start of the drain that precedes the server's removal, ms of the clock. */
   drainingSinceMs: number | undefined
@@ -174,7 +186,10 @@ export function serverKey(pool: string, endpoint: string): string {
 /** Server names that HAProxy accepts. They contain nothing that ends a word or a line. */
 export const SERVER_NAME = /^[A-Za-z0-9_.:-]{1,64}$/
 
-/** A pool without servers. It gets the requests for host names of labels that no container serves. */
+/**
+ * The name of a pool without servers. It gets the requests for host names that labels may use, but that
+ * no container serves now.
+ */
 export const NO_SITE_POOL = 'muster-no-site'
 
 /** Returns the pool of a backend or server: `web` for `web.unsafe` and `web/slot1`. */
@@ -202,7 +217,8 @@ function isInteger(value: number, min: number, max: number): boolean {
 }
 
 /**
- * Muster cannot see a session. So it takes a sticky client for gone after this time without a request.
- * Stick tables, Tomcat and many other servers forget a client after the same time.
+ * The time without a request after which a sticky client counts as gone. Muster cannot see the
+ * application's sessions. Stick tables, Tomcat and many other servers forget a client after the same
+ * time.
  */
 export const STICKY_SESSION_MS = 1_800_000

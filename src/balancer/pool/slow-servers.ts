@@ -12,12 +12,17 @@ export interface SpeedSample {
 }
 
 const COMPARE_EVERY_MS = 5_000
-/** This many slow comparisons in a row halve a server's traffic. This many good ones double it. */
+/**
+ * After this many slow results in a row, a server's traffic is halved. After this many good results, it
+ * is doubled again.
+ */
 const SAMPLES_IN_A_ROW = 3
 const SHARE_MIN = 0.25
-/** A server with fewer new requests is not compared. */
+/** The minimum number of new requests that a server needs to be compared with its pool. */
 const REQUESTS_MIN = 20
-/** Smaller pools are not compared: if two servers differ, it is unclear which one is normal. */
+/**
+ * The minimum number of servers for a comparison. If two servers differ, it is unclear which is normal.
+ */
 const SERVERS_MIN = 3
 /** A slow server takes three times as long as its pool's median, and at least 50 ms longer. */
 const SLOW_RATIO = 3
@@ -79,7 +84,10 @@ export class SlowServers {
     for (const { key, responseMs } of busy) this.#compare(key, responseMs, medianMs, samples)
   }
 
-  /** Counts a server's requests since the last comparison, or over several if its share is reduced. */
+  /**
+   * Returns a server's requests since the last comparison. A server with a reduced share gets few
+   * requests, so they add up over several comparisons until they reach `REQUESTS_MIN`.
+   */
   #countRequests({ key }: SpeedSample): number {
     const history = this.#histories.get(key) as History
     const count = history.requests
@@ -114,7 +122,10 @@ export class SlowServers {
   }
 }
 
-/** The weights of a pool with a slow server are multiplied, as HAProxy takes no fractions. */
+/**
+ * The factor for all weights of a pool with a slow server. It is needed because HAProxy's weights are
+ * integers.
+ */
 const SCALE = 8
 const WEIGHT_MAX = 256
 

@@ -4,16 +4,19 @@ import { canonicalIp, formatAddress, quoteLine } from '../../base/tools/index.ts
 import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
 import type { Entry } from './registry.ts'
 
-/** The limit of entries in a list. No pool has more slots. */
+/** The limit of entries in a list. A pool cannot have more server slots than this. */
 export const ENTRIES_MAX = 10_000
-/** The last part is no number. Otherwise the resolver would read `10.1` as 10.0.0.1. */
+/**
+ * Matches a host name. Its last label must not be a number, because the resolver would read `10.1` as
+ * the address 10.0.0.1.
+ */
 export const HOST_NAME = /^(?=.{1,253}$)(?:\w[\w-]{0,62}\.)*(?!(?:\d+|0x[\da-f]*)\.?$)\w[\w-]{0,62}\.?$/
 const WEIGHT_MAX = 256
 
 interface EntryContext {
   readonly pool: string
   readonly port: number
-  /** Names the list for people. */
+  /** The name of the list in messages, such as `Consul's service web`. */
   readonly list: string
   readonly addressOf: (name: string) => {
     readonly ip: string | undefined
@@ -27,7 +30,10 @@ export function hostNamesIn(entries: readonly Entry[]): string[] {
   return [...hosts].filter(host => isIP(host) === 0 && HOST_NAME.test(host))
 }
 
-/** Turns each entry into a server, or into a sentence in `refused`. Of entries with one address, the best state counts. */
+/**
+ * Turns each entry into a server, or into an error text in `refused`. If several entries have the same
+ * address, the entry with the best state is used.
+ */
 export function toServers(entries: readonly Entry[], context: EntryContext) {
   const byAddress = new Map<string, WantedServer>()
   const refused: string[] = []
@@ -45,7 +51,7 @@ export function toServers(entries: readonly Entry[], context: EntryContext) {
   return { servers: withUniqueNames(withWeightsInRange([...byAddress.values()])), refused }
 }
 
-/** @returns the server, or why the entry is none */
+/** @returns the server, or a text that says why the entry cannot be a server */
 function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   const { pool, list, addressOf } = context
   const { port = context.port, weight = 1, state } = entry
@@ -93,7 +99,7 @@ function withWeightsInRange(servers: WantedServer[]): WantedServer[] {
   return servers.map(server => ({ ...server, weight: scaled(server.weight) }))
 }
 
-/** Servers that share a name get their addresses as names. */
+/** Makes the names unique: servers that share a name are renamed to their `ip:port`. */
 function withUniqueNames(servers: WantedServer[]): WantedServer[] {
   const addressName = ({ ip, port }: WantedServer) => `${ip}:${port}`
   const counts = new Map<string, number>()

@@ -1,7 +1,7 @@
 /**
- * providers: tells a balancer which servers exist. A provider yields a whole list, or "unknown", and a
- * provider that fails takes no server out of traffic. `provider.ts` has the interface. `Providers` runs all
- * of one balancer. Each folder is one provider.
+ * providers: tells a balancer which servers exist. A provider returns either a complete list or
+ * "unknown". So a provider that fails takes no server out of traffic. `provider.ts` has the interface,
+ * and the class `Providers` runs all providers of one balancer. Each folder is one provider.
  */
 import type { Starters } from './pool-providers.ts'
 import type { Registrars } from './registrar.ts'

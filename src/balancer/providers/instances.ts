@@ -1,4 +1,7 @@
-/** The instances of a service in Consul or Nomad. Both lists have tags, and both remove an instance without a drain. Pure. */
+/**
+ * Helpers for the instances of a service in Consul or Nomad. In both, instances have tags, and can be
+ * removed from the list without a drain. Pure.
+ */
 import type * as z from 'zod'
 import { quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
@@ -9,7 +12,7 @@ export interface RegistryInstance extends Entry {
   readonly tags: readonly string[]
 }
 
-/** Reads each item alone, so that an odd one takes no other with it. */
+/** Parses each item separately, so that one invalid item does not make the whole list invalid. */
 export function readInstances<T extends RegistryInstance>(
   items: readonly unknown[],
   schema: z.ZodType<T>,
@@ -48,8 +51,9 @@ export function asDraining(instances: readonly Entry[], why: string): Entry[] {
 }
 
 /**
- * Returns the lists that lead to `list`. Servers that go on purpose drain in a first one. Otherwise
- * `losses.ts` would keep them in traffic if they are the majority.
+ * Returns the lists to publish, in order. If servers are removed on purpose, a first list still has them
+ * as `draining`, and `list` follows. Without that step, `losses.ts` would keep these servers in traffic
+ * if they are the majority.
  */
 export function stepsTo(list: Entries, draining: readonly Entry[]): Entries[] {
   return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]

@@ -1,29 +1,39 @@
 import { formatAddress } from '../../base/tools/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 
-/** Leases that were cut at one moment expire within this time. */
+/**
+ * Servers that disappear within this time count as one loss. Leases that lose their connection at the
+ * same moment expire within this time.
+ */
 const TOGETHER_MS = 10_000
-/** Agents of Consul register again within this time, after their servers have lost the data. */
+/**
+ * The time for which lost servers are kept. After the Consul servers have lost their data, the Consul
+ * agents register their services again within this time.
+ */
 const KEPT_MS = 60_000
 
 /**
- * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all answer with an empty
- * list after a loss of data. So if a list has shrunk to less than half, its lost servers stay for as long as it
- * is empty, and for 60 s after that. They stay as `failed`: HAProxy's checks decide. A server that was draining never stays. Pure.
+ * Keeps servers that a list may have lost by mistake. Consul, etcd, Nomad and Kubernetes all answer with
+ * an empty list after a loss of data. So if a list shrinks to less than half, the missing servers are
+ * kept: as long as the list is empty, and then for 60 s. They are marked as `failed`, so HAProxy's
+ * checks decide whether they get traffic. A server that was draining is never kept. Pure.
  */
 export class Losses {
-  /** The servers that the last list had, and that did not drain. */
+  /** The servers of the last list that were not draining, by address. */
   #listed = new Map<string, WantedServer>()
   readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
-  /** The servers that have just gone without a drain, or are kept, with the time. The oldest is first. */
+  /**
+   * Maps the address of a server that has disappeared without a drain to the time at which it did,
+   * oldest first. Contains recent losses, and all kept servers.
+   */
   readonly #gone = new Map<string, number>()
 
-  /** @param lastServers those of the agent's last list */
+  /** @param lastServers the servers of the last list that the agent had */
   constructor(lastServers: readonly WantedServer[]) {
     this.#listed = byAddress(lastServers)
   }
 
-  /** Takes a list. @returns the servers that must stay, although the list lacks them */
+  /** Records a new list. @returns the servers that must be kept, although the list lacks them */
   observe(servers: readonly WantedServer[], nowMs: number): WantedServer[] {
     const addresses = new Set(servers.map(formatAddress))
     const before = this.#listed
@@ -49,13 +59,13 @@ export class Losses {
     return [...this.#kept.values()].map(({ server }) => server)
   }
 
-  /** Gives up a server that is kept. @returns whether it was kept */
+  /** Stops keeping a server. @returns true if it was being kept */
   forget(address: string): boolean {
     this.#gone.delete(address)
     return this.#kept.delete(address)
   }
 
-  /** Gives up all servers, because the orchestrator wants none. */
+  /** Forgets all servers. Call it when the orchestrator has scaled the service to zero. */
   clear(): void {
     this.#listed.clear()
     this.#kept.clear()

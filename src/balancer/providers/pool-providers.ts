@@ -17,7 +17,7 @@ import type { From } from '../pool/schema.ts'
 import type { PoolContext, Provider, RegistryAccess, ServerList, StartProvider } from './provider.ts'
 import type { ProviderAlert } from './sentences.ts'
 
-/** Starts the provider for each key of `from`. The compiler asks for a line for each key. */
+/** Maps each provider key of `from` to its start function. The compiler reports a missing key. */
 export type Starters = {
   readonly [Name in Exclude<keyof From, 'ring' | 'loopback'>]: StartProvider<NonNullable<From[Name]>>
 }
@@ -27,18 +27,21 @@ export interface PoolProvidersDeps extends Deps, Pick<PoolContext, 'distrustOf'>
   readonly starters: Starters
   /** The address of this node in the ring. If it is on loopback, all of Muster runs on one machine. */
   readonly ip: string
-  /** The file that keeps the last lists for the next agent. */
+  /** The file in which the last lists are saved, so that they survive a restart of the agent. */
   readonly path: string
 }
 
-/** One key in the `from` of one pool. */
+/** The configuration of one provider for one pool. It comes from one key in the pool's `from`. */
 interface Wish {
   readonly pool: string
   readonly name: string
   readonly from: unknown
   readonly port: number
   readonly usesTls: boolean
-  /** The whole section `providers`, because `consul` also uses `nomad`. A change starts the provider again. */
+  /**
+   * The whole section `providers`. Any change in it restarts the provider. One provider's part is not
+   * enough, because `consul` also uses the settings of `nomad`.
+   */
   readonly access: unknown
   readonly allowsLoopback: boolean
 }
@@ -49,14 +52,14 @@ interface Running {
   readonly scope: Scope
   /** The provider's last list. It stays in force while the provider has no new one. */
   last: ServerList
-  /** The provider has had a list since its start. */
+  /** True if the provider has returned a list at least once since its start. */
   hasAnswered: boolean
   unknown: { readonly problem: string; readonly sinceMs: number } | undefined
 }
 
 /** An alert names at most this many entries. */
 const NAMED_MAX = 5
-/** The operator of this host writes these lists himself. */
+/** The providers whose lists this host's operator writes. They may list loopback addresses. */
 const OWN_LISTS = ['file', 'command']
 const LOOPBACK_REFUSAL =
   "its address is the balancer's own loopback. If that is right, add loopback: true to the pool's from"
@@ -79,11 +82,11 @@ const SavedServers = z.array(
   }),
 )
 
-/** `origins` has the `originOf` each list that the servers are from. */
+/** The content of the state file. `origins` has the `originOf` hash of each list that is saved in it. */
 const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 
 /**
- * Runs the providers that pools name in `from`, and keeps the last list of each, also on disk. So a
+ * Runs the providers that pools name in `from`, and keeps each provider's last list, also on disk. So a
  * provider that fails takes no server out of traffic.
  */
 export class PoolProviders implements AsyncDisposable {
@@ -107,7 +110,10 @@ export class PoolProviders implements AsyncDisposable {
     this.#changes = new Listeners('providers', deps.log)
   }
 
-  /** Reads the last lists of the previous agent. Call it before `configure`. Never throws. */
+  /**
+   * Loads the lists that were saved before the agent's restart. Call it before `configure`. Never
+   * throws.
+   */
   async load(): Promise<readonly WantedServer[]> {
     try {
       const saved = await this.#file.read()
@@ -150,7 +156,9 @@ export class PoolProviders implements AsyncDisposable {
     return this.#running.flatMap(({ last }) => last.servers)
   }
 
-  /** Describes each pool that has such a provider. */
+  /**
+   * Returns the state of each pool's lists: which are unread or failing. Only for pools with a provider.
+   */
   lists(): Map<string, PoolLists> {
     const lists = new Map<string, PoolLists>()
     for (const wish of this.#wishes) {
@@ -278,7 +286,10 @@ export class PoolProviders implements AsyncDisposable {
   }
 }
 
-/** Tells the lists of a pool apart. It is a hash, because a command may have a token. */
+/**
+ * Returns an ID for a pool's list, from its configuration. It is a hash, because a command line in
+ * `from` may contain a token.
+ */
 function originOf({ pool, name, from }: Wish): string {
   return createHash('sha256')
     .update(JSON.stringify([pool, name, from]))
@@ -304,7 +315,10 @@ function wishesIn(
   )
 }
 
-/** Gives each server its source. Names those that HAProxy cannot take, and those that are listed twice. */
+/**
+ * Validates a list, and sets `source` on each server. Moves unusable servers to `refused`, and
+ * duplicates to `ignored`.
+ */
 function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
   const servers = new Map<string, WantedServer>()
   const refused = [...(list.refused ?? [])]

@@ -11,30 +11,32 @@ import type { Workload } from './workload.ts'
  * `test/support/provider-conformance.ts` checks what all providers promise.
  */
 export interface Provider {
-  /** The source that each server of this provider gets. */
+  /** The value of `source` for each server of this provider. */
   readonly source: Source
-  /** Returns what the provider knows now. Does not wait, and never throws. */
+  /** Returns the provider's current list. Does not wait, and never throws. */
   list(): Listing
-  /** Reports that `list` may have changed. @returns a function that ends the reports */
+  /** Calls the listener when `list` may have changed. @returns a function that removes the listener */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void
 
-  /** Problems that a `Listing` cannot tell. */
+  /** Returns alerts for problems that a `Listing` cannot express. */
   alerts?(): readonly ProviderAlert[]
-  /** Takes the balancer's settings, at the start and after each change. */
+  /** Is called with the balancer's settings, at the start and after each change. */
   configure?(settings: BalancerSettings): void
-  /** Learns that HAProxy's checks of a server have begun to fail. */
+  /** Is called when HAProxy's checks of a server begin to fail. */
   doubt?(server: NamedServer): void
   /** The workload, if an orchestrator runs the provider's servers. The pool's `scale` then sets their number. */
   readonly workload?: Workload | undefined
 }
 
-/** A whole list, or why there is none. An error is never an empty list. */
+/**
+ * A complete list of servers, or the reason why it is unknown. An error never appears as an empty list.
+ */
 export type Listing = ServerList | { readonly unknown: string }
 
 export interface ServerList {
-  /** All servers. One that is missing here has gone. */
+  /** All servers. A server that is missing here counts as removed. */
   readonly servers: readonly WantedServer[]
-  /** Says for each entry that has not become a server what is wrong with it. */
+  /** An error text for each entry that could not become a server. */
   readonly refused?: readonly string[]
   /** Names the parts of the input that have no effect, such as `label "job"`. */
   readonly ignored?: readonly string[]
@@ -46,8 +48,8 @@ export interface ServerList {
 export interface RingState {
   readonly members: MemberStates
   /**
-   * The time at which this node first saw another live member, in ms of the clock. Until then, the list
-   * lacks their servers.
+   * The clock time at which this node first saw another live member. Before that time, the list lacks
+   * the servers of other members.
    */
   readonly joinedAtMs: number | undefined
   /** How many invalid tags were read since the start. */
@@ -55,33 +57,39 @@ export interface RingState {
 }
 
 /**
- * Starts a provider for one pool. Resolves after its first look, or after a short time if that hangs.
- * Never throws. The end of `scope` stops the provider.
- * @param from its value in `balancer.pools.NAME.from`
+ * Starts a provider for one pool. Resolves after the provider's first attempt to get its list, or after
+ * a short time if that attempt hangs. Never throws. The end of `scope` stops the provider.
+ * @param from the provider's value in `balancer.pools.NAME.from`
  */
 export type StartProvider<T> = (from: T, context: PoolContext, scope: Scope) => Promise<Provider>
 
-/** The things that tell how to reach a registry. */
+/** The settings and environment variables that say how to reach a registry. */
 export interface RegistryAccess {
-  /** The section `providers`. It beats `env`. */
+  /** The section `providers` of `muster.yaml`. Its settings override the variables in `env`. */
   readonly settings: ProviderSettings
-  /** The agent's variables. Empty ones are left out. */
+  /** The agent's environment variables. Empty variables are left out. */
   readonly env: Readonly<Record<string, string | undefined>>
   /** The setting `docker.socket`. */
   readonly dockerSocket: string
 }
 
-/** The things that the provider of one pool can use. */
+/** The settings and dependencies that the provider of one pool gets. */
 export interface PoolContext extends Deps, RegistryAccess {
   readonly pool: string
-  /** The port of servers that name none. */
+  /** The default port, for servers that are listed without a port. */
   readonly port: number
   /** True if HAProxy speaks TLS to the pool's servers. */
   readonly usesTls: boolean
-  /** The provider's last list for this pool, perhaps of an earlier agent. */
+  /** The provider's last list for this pool. It may be from before a restart of the agent. */
   readonly lastServers: readonly WantedServer[]
-  /** False if `from` has changed since then. A new list has not lost the servers of the old one. */
+  /**
+   * False if the pool's `from` has changed since `lastServers` was listed. Servers that the new list
+   * lacks then do not count as lost.
+   */
   readonly isSameList: boolean
-  /** Says why root must not obey a file. Undefined: it may. Can take some milliseconds. */
+  /**
+   * Returns why an agent that runs as root must not trust a file, or undefined if it may. Can take some
+   * milliseconds.
+   */
   readonly distrustOf: (path: string) => string | undefined
 }

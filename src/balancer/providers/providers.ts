@@ -8,18 +8,21 @@ import type { ProviderSettings } from './schema.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/** The servers of all providers, and the facts that tell why others are missing. */
+/**
+ * The servers of all providers, with the state of the ring and the lists, which explains missing
+ * servers.
+ */
 export interface AllServers {
   readonly servers: readonly WantedServer[]
   readonly ring: RingState | undefined
   readonly lists: ReadonlyMap<string, PoolLists>
 }
 
-/** All providers of one balancer, as one. */
+/** Combines all providers of one balancer into a single list of servers. */
 export class Providers {
   readonly #ofRing: readonly Provider[]
   readonly #ofPools: PoolProviders
-  /** The servers in the previous agent's lists, until the first call of `list`. */
+  /** The servers that were saved before the agent's restart. The first call of `list` clears them. */
   #former: readonly WantedServer[] = []
   #closedPools: ProviderAlert[] = []
   /** The reports of the ring's providers at the last call of `list`. */
@@ -31,8 +34,10 @@ export class Providers {
   }
 
   /**
-   * Call `configure` next. It starts the providers that pools name in `from`.
-   * @param ofRing the providers for the servers of members. They serve all pools that are open to the ring
+   * Creates the object, and loads the saved lists. Call `configure` next, which starts the providers
+   * that pools name in `from`.
+   * @param ofRing the providers that list the servers of members. They serve all pools that are open to
+   * the ring
    */
   static async start(ofRing: readonly Provider[], deps: PoolProvidersDeps, scope: Scope) {
     const ofPools = scope.use(new PoolProviders(deps))
@@ -42,9 +47,10 @@ export class Providers {
   }
 
   /**
-   * Resolves when new providers have had their first look. Call `list` next, because this is not reported.
-   * Calls must not overlap. Never throws.
-   * @param access the section `providers`. Default: it stays as it is
+   * Applies new settings. Resolves when each new provider has made its first attempt to get its list.
+   * Call `list` afterwards, because this change does not trigger `onChange`. Calls must not overlap.
+   * Never throws.
+   * @param access the section `providers`. Default: unchanged
    */
   async configure(settings: BalancerSettings, access?: ProviderSettings): Promise<void> {
     for (const provider of this.#ofRing) provider.configure?.(settings)
@@ -57,7 +63,7 @@ export class Providers {
     return this.#ofPools.providers(pool).find(({ workload }) => workload !== undefined)?.workload
   }
 
-  /** Reports that `list` may have changed. @returns a function that ends the reports */
+  /** Calls the listener when `list` may have changed. @returns a function that removes the listener */
   onChange(listener: (causes: readonly PassCause[]) => void): () => void {
     const stops = [...this.#ofRing, this.#ofPools].map(provider => provider.onChange(listener))
     return () => {
@@ -65,7 +71,10 @@ export class Providers {
     }
   }
 
-  /** Returns all servers, each with its source. Some that have gone are returned only once. */
+  /**
+   * Returns all servers, each with its source. Some removed servers, such as those of a reaped member,
+   * are returned by only one call.
+   */
   list(): AllServers {
     const lists = this.#ofPools.lists()
     const listings = this.#ofRing.map(provider => ({ ...provider.list(), source: provider.source }))
@@ -121,12 +130,15 @@ export class Providers {
   }
 }
 
-/** A running member knows better than a list whether its server is ready, drains or has stopped. */
+/**
+ * True if the server belongs to a member whose agent is running. Such a member knows the server's state
+ * better than a list does, so its entry replaces the list's entry.
+ */
 function isOfRunningMember({ liveness, agent = 'answers' }: WantedServer): boolean {
   return (liveness === 'alive' || liveness === 'withdrawn') && agent === 'answers'
 }
 
-/** Returns those `servers` whose pool and address none of `others` has. */
+/** Returns `servers` without those that are also in `others`, compared by pool and address. */
 function withoutThoseOf(others: readonly WantedServer[], servers: readonly WantedServer[]) {
   if (servers.length === 0) return servers
   const keyOf = (server: WantedServer) => serverKey(server.pool, formatAddress(server))
@@ -134,7 +146,10 @@ function withoutThoseOf(others: readonly WantedServer[], servers: readonly Wante
   return servers.filter(server => !taken.has(keyOf(server)))
 }
 
-/** Marks a server as unlisted. It does not enter its pool; if it is there, it is drained. */
+/**
+ * Marks a server as unlisted. An unlisted server is not added to its pool. If it is already in the pool,
+ * it is drained.
+ */
 function unlisted(server: WantedServer): WantedServer {
   const isPresent = server.liveness === 'alive' || server.liveness === 'failed'
   return isPresent ? { ...server, liveness: 'unlisted' } : server

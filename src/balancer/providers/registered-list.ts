@@ -2,13 +2,16 @@ import { isDeepStrictEqual } from 'node:util'
 import { type Clock, deferred, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import { type Registered, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
 
-/** An instance is marked as draining for this time, before it is left out. */
+/** An instance is marked as draining in the registry for this long, before it is removed. */
 const MARK_MS = 1_000
 const RETRY_MS_MIN = 200
-/** A stop waits at most this long for a registry that hangs, and less if it has failed before. */
+/**
+ * The longest time that a stopping service waits to be removed from a registry. The shorter time applies
+ * if the last call to the registry has failed.
+ */
 const OUT_MS_MAX = { working: 6_000, failing: 1_000 }
 
-/** The instances of this host in one list of a registry. It keeps the list as wanted, and renews it. */
+/** Keeps this host's instances registered in one list of a registry, and renews their entries. */
 export class RegisteredList {
   /** Why the last call has failed, and the time of the first failure in a row. */
   failure: { readonly problem: string; readonly sinceMs: number } | undefined
@@ -17,9 +20,12 @@ export class RegisteredList {
   readonly #closed = new AbortController()
   #registrar: Registrar
   #wanted: readonly Registered[] = []
-  /** Instances that still run, but must leave the list. `untilMs` is the end of the mark. */
+  /** Instances that still run, but must leave the list. They are listed as draining until `untilMs`. */
   readonly #leaving = new Map<string, { readonly instance: Registered; untilMs?: number }>()
-  /** The entries that the registry may have. Undefined: it may still have entries of an earlier agent. */
+  /**
+   * The entries that the registry may have. Undefined before the first successful call, when it may
+   * still have entries from before the agent's restart.
+   */
   #sent: readonly Registered[] | undefined
   #wake = new AbortController()
   #tried = deferred()
@@ -37,7 +43,7 @@ export class RegisteredList {
     this.#running = this.#run()
   }
 
-  /** True if the registry has no entry of this host, or all must have expired. */
+  /** True if no instance is wanted, and this host's entries have been removed or must have expired. */
   get isEmpty(): boolean {
     if (this.#wanted.length > 0) return false
     return (
@@ -45,7 +51,11 @@ export class RegisteredList {
     )
   }
 
-  /** @param running the ids of all instances that run. The others leave the list without a mark */
+  /**
+   * Sets the instances that the list should have. An instance that is no longer wanted is first marked
+   * as draining, if it still runs. Otherwise it is removed at once.
+   * @param running the IDs of all instances that run
+   */
   want(wanted: readonly Registered[], running: ReadonlySet<string>): void {
     const before = this.#instances()
     for (const instance of this.#wanted)
@@ -56,7 +66,10 @@ export class RegisteredList {
     if (!isDeepStrictEqual(before, this.#instances())) this.#wake.abort()
   }
 
-  /** Uses other settings from now on. The new registrar takes the entries over, as the next agent would. */
+  /**
+   * Switches to a registrar with new settings. It takes over the existing entries, as after a restart of
+   * the agent.
+   */
   replace(registrar: Registrar): void {
     this.#registrar = registrar
     this.#wake.abort()
@@ -68,8 +81,10 @@ export class RegisteredList {
   }
 
   /**
-   * Waits until the registry no longer has an instance that is not wanted, or else only briefly.
+   * Waits until an unwanted instance has been removed from the registry. Gives up when a call fails, or
+   * after `OUT_MS_MAX`.
    * @param id undefined for all instances
+   * @returns true if the instance has been removed
    */
   async untilOut(id: string | undefined, signal: AbortSignal): Promise<boolean> {
     const isOut = () => (id === undefined ? this.isEmpty : !this.has(id))
@@ -86,7 +101,7 @@ export class RegisteredList {
     return isOut()
   }
 
-  /** The entries stay until they expire. */
+  /** Stops renewing the entries. They stay in the registry until they expire. */
   async close(): Promise<void> {
     this.#closed.abort()
     this.#wake.abort()

@@ -1,10 +1,13 @@
-/** The part of `services.NAME.register` that differs between registries. `registered-list.ts` calls it. */
+/**
+ * The interface that each registry implements for `services.NAME.register`. `registered-list.ts` calls
+ * it.
+ */
 import type { Deps } from '../../base/tools/index.ts'
 import type { RegistryAccess } from './provider.ts'
 
 /** `Registrar.set` is called at least this often while there are instances. */
 export const RENEW_MS = 5_000
-/** Entries expire this long after the last `set`. The next agent of the host starts within this time. */
+/** Entries expire this long after the last `set`. That is enough time for the agent to restart. */
 export const TTL_MS = 30_000
 
 /** Keeps the instances of this host in one list of a registry. */
@@ -12,11 +15,15 @@ export interface Registrar {
   /** Names the list in a sentence, such as `Consul's service web`. */
   readonly list: string
   /**
-   * Makes the list have exactly these instances of this host, and renews them for `TTL_MS`. So it also writes
-   * entries that the registry has lost, and deletes those of an earlier agent with the same `RegistrarContext.node`.
-   * It must not touch the entries of other nodes. An instance that stays is in the list at each moment.
-   * Calls do not overlap. Each wait has a deadline. After an error, it is called again soon.
-   * @throws an error whose message is a part of a sentence: what has failed, and which setting or right helps
+   * Makes `instances` the only entries of this host in the list, and renews them for `TTL_MS`.
+   * - Writes entries again that the registry has lost.
+   * - Deletes entries that an earlier agent with the same `RegistrarContext.node` has left.
+   * - Must not touch the entries of other nodes.
+   * - Must not remove an instance that stays, not even for a moment.
+   * - Must put a deadline on each wait.
+   * Calls do not overlap. After an error, `set` is called again soon.
+   * @throws an error whose message fits into a sentence: what has failed, and which setting or
+   * permission would fix it
    */
   set(instances: readonly Registered[], signal: AbortSignal): Promise<void>
   /** Closes sockets and ends timers. The entries must stay until they expire, because the next agent takes them over. */
@@ -25,7 +32,10 @@ export interface Registrar {
 
 /** One process or container that is ready. */
 export interface Registered {
-  /** `NODE:IP:PORT`. It stays the same for the next agent. Encode it in a path: a node's name can have any character. */
+  /**
+   * `NODE:IP:PORT`. It stays the same when the agent restarts. Encode it before you use it in a path,
+   * because a node's name can have any character.
+   */
   readonly id: string
   readonly ip: string
   readonly port: number
@@ -33,8 +43,9 @@ export interface Registered {
   readonly weight: number
   readonly tags: readonly string[]
   /**
-   * True if it stops soon or an operator has drained it. Mark the entry so that Muster's provider reads it as
-   * `draining`, because a list that only shrinks looks like a loss of data. A second later, the instance is left out.
+   * True if the instance is about to be removed, because it stops or an operator has drained it. The
+   * registrar must mark the entry so that Muster's provider reads it as `draining`. Without that mark, a
+   * shrinking list would look like a loss of data. The instance is removed one second later.
    */
   readonly isDraining: boolean
 }
@@ -47,9 +58,9 @@ export interface RegistrarContext extends Deps, RegistryAccess {
 }
 
 /**
- * Does no I/O, and never throws. Problems with settings are errors of `set`.
- * @param place the text in `register`, as in `from`: a service's name, a prefix or a path. Undefined: the registrar
- * derives it from `context.service`
+ * Creates a registrar. Does no I/O, and never throws: `set` reports invalid settings later.
+ * @param place the value in `register`: a service name, a prefix or a path, written as in `from`. If it
+ * is undefined, the registrar derives it from `context.service`
  */
 export type CreateRegistrar = (place: string | undefined, context: RegistrarContext) => Registrar
 
@@ -58,7 +69,7 @@ export type Registrars = Readonly<
   Record<'consul' | 'etcd' | 'zookeeper', () => Promise<CreateRegistrar>>
 >
 
-/** True if an id is that of an instance of this node. */
+/** True if `id` belongs to an instance of `node`, so it has the form `${node}:PORT`. */
 export function isIdOf(node: string, id: string): boolean {
   return id.startsWith(`${node}:`) && /^\d+$/.test(id.slice(node.length + 1))
 }

@@ -16,9 +16,12 @@ import type { ProviderAlert } from './sentences.ts'
 type RegistryName = keyof Registrars
 
 const REGISTRIES: readonly RegistryName[] = ['consul', 'etcd', 'zookeeper']
-/** The interval of a full review. Some changes are not reported, such as one of the section `providers`. */
+/**
+ * The interval at which `update` runs by itself. Some changes trigger no call, such as a change in the
+ * section `providers`.
+ */
 const REVIEW_MS = 1_000
-/** The time for which a failure raises no alert. A registry needs it to elect a new leader. */
+/** A failure raises an alert only after this time. A registry needs that long to elect a new leader. */
 const QUIET_MS = 2_000
 
 interface RegistrationsDeps extends Deps {
@@ -33,7 +36,7 @@ interface RegistrationsDeps extends Deps {
   readonly isDrained: (service: ServiceStatus) => boolean
 }
 
-/** The entries that the services want in one list. Several services can share it. */
+/** The entries that one list of a registry should have. Several services can share a list. */
 interface Wish {
   readonly registry: RegistryName
   readonly registrar: Registrar
@@ -51,11 +54,16 @@ interface OpenList {
 /** Keeps each instance in its registries while it is ready. Call `update` after each change of the services. */
 export class Registrations {
   readonly #deps: RegistrationsDeps
-  /** Begins each id. It has the address, because hosts without a ring do not notice that they have one name. */
+  /**
+   * The prefix of each instance ID: `NODE:IP`. It includes the address, because hosts without a ring
+   * would not notice that they have the same name.
+   */
   readonly #node: string
-  /** False behind NAT. */
+  /** True if this host's address was on one of its interfaces at the start. False behind NAT. */
   readonly #wasIpOwn: boolean
-  /** Undefined while the code is loaded. */
+  /**
+   * The factory of each registry's registrar. The value is undefined while its module is being imported.
+   */
   readonly #creators = new Map<RegistryName, CreateRegistrar | undefined>()
   /** The open lists, by `Registrar.list`. */
   readonly #lists = new Map<string, OpenList>()
@@ -87,7 +95,10 @@ export class Registrations {
     if (this.#lists.size > 0) this.#review.schedule(clock.nowMs() + REVIEW_MS)
   }
 
-  /** Waits until a stopping service is out of its registries, and their readers have had time. Never rejects. */
+  /**
+   * Waits until a stopping service is removed from its registries. Then waits for `stop.delay`, so that
+   * the clients of these registries can notice. Never rejects.
+   */
   async drain(service: ServiceStatus, signal: AbortSignal): Promise<void> {
     const id = this.#idOf(service)
     if (id === undefined) return
@@ -113,7 +124,10 @@ export class Registrations {
     })
   }
 
-  /** True if the host has lost the address in the ids. The next agent does not take such entries over. */
+  /**
+   * True if the host no longer has the IP address that is part of its instance IDs. A restarted agent
+   * would use other IDs, and so would not take over the existing entries.
+   */
   get hasMoved(): boolean {
     return this.#wasIpOwn && !ownIps().includes(this.#deps.ip)
   }
@@ -127,7 +141,10 @@ export class Registrations {
     await Promise.all(working.map(({ list }) => list.untilOut(undefined, signal)))
   }
 
-  /** The entries stay for the next agent, until they expire. Can be called twice. */
+  /**
+   * Stops all renewals. The entries stay until they expire, so a restarted agent can take them over. Can
+   * be called twice.
+   */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#review.stop()
@@ -148,7 +165,10 @@ export class Registrations {
     open.list.want(instances, running)
   }
 
-  /** A service without a ready instance has a list, too. An earlier agent may have left entries there. */
+  /**
+   * Returns the wanted entries of each list. A service without a ready instance gets an empty list, so
+   * that entries from before the agent's restart are deleted.
+   */
   #wishesOf(all: readonly ServiceStatus[], access: RegistryAccess): Map<string, Wish> {
     const { supervisor, clock, random, log } = this.#deps
     const wishes = new Map<string, Wish>()
@@ -193,7 +213,10 @@ export class Registrations {
     return instance === undefined || port === undefined ? undefined : `${this.#node}:${port}`
   }
 
-  /** Begins to load the code, unless it is there. */
+  /**
+   * Returns the factory for a registry's registrar. The first call starts to import its module. The
+   * result is undefined until that import has ended.
+   */
   #creatorOf(registry: RegistryName): CreateRegistrar | undefined {
     if (this.#creators.has(registry)) return this.#creators.get(registry)
     this.#creators.set(registry, undefined)

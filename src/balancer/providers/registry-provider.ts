@@ -18,18 +18,26 @@ import type { Entries, Registry } from './registry.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/** Lists come at most this often. So a registry that answers at once keeps no processor busy. */
+/** The minimum pause between two lists. It prevents a busy loop if a registry always answers at once. */
 const PAUSE_MS = 100
 const RETRY_MS_MAX = 5_000
-/** The number of failures that raise no alert. A new leader, or a connection that a proxy has closed, causes one. */
+/**
+ * This many failures in a row raise no alert. A single failure is normal after a leader election, or
+ * when a proxy closes the connection.
+ */
 const QUIET_FAILURES = 1
 const FIRST_LOOK_MS_MAX = 2_000
-/** Host names and lost servers have their own times. */
+/**
+ * The interval at which the list is built again without a change in the registry. This refreshes the
+ * addresses of host names, and lets kept servers expire.
+ */
 const REVIEW_MS = 2_500
 
 /**
- * Makes a provider of a registry, with the rules that all share: an error is no empty list, a list that has
- * shrunk may be wrong (`losses.ts`), and each failure is followed by a pause and a whole new list.
+ * Wraps a `Registry` in a `Provider`, and applies the rules that are common to all registries:
+ * - An error never appears as an empty list.
+ * - A list that has shrunk may be wrong (`losses.ts`).
+ * - After a failure, the provider pauses, and then fetches the whole list again.
  */
 export async function followRegistry(
   registry: Registry,
@@ -87,7 +95,9 @@ class RegistryProvider implements Provider {
     return [{ code: 'list-shrunk', pool, list: this.source.list, ...this.#shrunk, why }]
   }
 
-  /** A server that is neither listed nor answers is gone. */
+  /**
+   * Drops a server whose checks fail, if the registry no longer lists it and only `Losses` has kept it.
+   */
   doubt(server: NamedServer): void {
     if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))
       this.#review.schedule(this.#context.clock.nowMs())
@@ -108,7 +118,10 @@ class RegistryProvider implements Provider {
   async #follow(signal: AbortSignal): Promise<void> {
     const { clock, random } = this.#context
     const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // aborted
-    /** Failures since the last call that has worked for some time. A list may work, and its watch fail. */
+    /**
+     * The failures since the last call that has worked for some time. A successful list alone does not
+     * reset the count, because the watch after it can fail each time.
+     */
     let failures = 0
     while (!signal.aborted) {
       const beganMs = clock.nowMs()

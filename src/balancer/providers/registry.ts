@@ -1,54 +1,75 @@
-/** The part that differs between registries and orchestrators. `registry-provider.ts` makes a provider of it. */
+/**
+ * The interface that each registry or orchestrator implements. `registry-provider.ts` wraps it in a
+ * `Provider`.
+ */
 import type { Workload } from './workload.ts'
 
 /** Follows the servers of one pool in a registry. */
 export interface Registry {
-  /** The key in `from`. */
+  /** The provider's key in a pool's `from`, such as `consul`. */
   readonly provider: string
   /** Names the list in a sentence, such as `Consul's service web`. */
   readonly list: string
   /**
-   * Yields the whole list at once, and again after each change, until `signal` aborts. The same list may be
-   * yielded again. The caller pauses between two lists, so a loop needs no pause of its own for safety.
-   * Each call starts without an index of an earlier call, because the registry may have lost its data.
-   * Each wait has a deadline. If it returns, it is called again, and that is no failure.
-   * @throws an error whose message is a part of a sentence: what has failed, and which setting or right helps
+   * Yields the whole list at once, and again after each change, until `signal` aborts.
+   * - It may yield the same list again.
+   * - It needs no pause against a busy loop: the caller pauses between two lists.
+   * - It must not reuse the index of an earlier call, because the registry may have lost its data.
+   * - It must put a deadline on each wait.
+   * - It may return. That is no failure, and it is called again.
+   * @throws an error whose message fits into a sentence: what has failed, and which setting or
+   * permission would fix it
    */
   watch(signal: AbortSignal): AsyncIterable<Entries>
   /** The workload, if an orchestrator runs the servers. */
   readonly workload?: Workload
 }
 
-/** Each entry of the registry is in one of these lists, or it is no server now, such as a task that has ended. */
+/**
+ * One complete list from a registry. Each of the registry's entries appears in one of these fields,
+ * unless it is not a server now, such as a task that has ended.
+ */
 export interface Entries {
   readonly entries: readonly Entry[]
-  /** Says for each entry that cannot be read what is wrong with it. */
+  /** An error text for each entry that cannot be read. */
   readonly refused?: readonly string[]
-  /** Names input without an effect that the operator may expect to have one. */
+  /** Names the parts of the input that have no effect, although the operator may expect one. */
   readonly ignored?: readonly string[]
-  /** Says why there may be no entry, such as a token that lacks a right. Is shown only then. */
+  /**
+   * A likely reason for an empty list, such as a token without permission. Shown only if it is empty.
+   */
   readonly whyEmpty?: string
-  /** The orchestrator says that no server is wanted. So an empty list is no loss of data. */
+  /**
+   * True if the orchestrator wants zero replicas. An empty list is then not treated as a loss of data.
+   */
   readonly isScaledToZero?: boolean
 }
 
-/** One server, as the registry has it. All fields are checked later, and may be hostile. */
+/** One server, as the registry lists it. The values are untrusted input, and are validated later. */
 export interface Entry {
-  /** The name by which people know it there, such as that of a pod. Default: its host and port. */
+  /** The server's name in the registry, such as the name of a pod. Default: its host and port. */
   readonly name?: string | undefined
   /** An IP address or a host name. */
   readonly host: string
   /** Default: the `port` of the pool. */
   readonly port?: number | undefined
-  /** A whole number, 1 by default. If one is above 256, all are scaled down. With 0, the server is drained. */
+  /**
+   * A whole number, 1 by default. With 0, the server is drained. If any weight in the list is above 256,
+   * all weights are scaled down.
+   */
   readonly weight?: number | undefined
   /**
-   * `ready`: gets requests after a probe. `draining`: gets no new ones, because the registry says that it stops,
-   * is in maintenance or fails its checks. `lost`: the registry has lost touch with its node, so HAProxy's checks decide.
+   * The server's state in the registry.
+   * - `ready`: it gets requests after a probe.
+   * - `draining`: it gets no new requests, because it stops, is in maintenance or fails its checks.
+   * - `lost`: the registry cannot reach its node, so HAProxy's checks decide.
    */
   readonly state: 'ready' | 'draining' | 'lost'
   /** True if the server gets requests only while no other server takes any. */
   readonly isBackup?: boolean | undefined
-  /** Follows the name of the list in a sentence about a server that drains, such as `has it in maintenance`. */
+  /**
+   * Why the server is draining. The text follows the list's name in a sentence, as in "Consul's service
+   * web has it in maintenance".
+   */
   readonly why?: string | undefined
 }

@@ -1,4 +1,7 @@
-/** The section `providers`: how to reach registries and orchestrators. Each setting beats the variable of its tool. */
+/**
+ * The section `providers`: how to reach registries and orchestrators. Each setting overrides the
+ * matching environment variable of that tool, such as `CONSUL_HTTP_ADDR`.
+ */
 import type * as z from 'zod'
 import { line, listOf, path, settings } from '../../base/tools/schema.ts'
 import { login, missingHalves, tlsFiles, tokenFile } from '../../base/outbound/schema.ts'

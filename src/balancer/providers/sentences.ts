@@ -1,4 +1,4 @@
-/** The alerts about lists of servers and about registries, with their words. */
+/** The alerts about lists of servers and about registries, with their texts. */
 import {
   age,
   type AlertTypes,
@@ -22,21 +22,30 @@ export type ListAlert = { readonly pool: string; readonly list: string } & (
       /** The number of servers in the last good list, which stays in force. */
       readonly kept: number
     }
-  /** The list is empty, or has lost over half of its servers. `kept` of those stay. `why` guesses the cause. */
+  /**
+   * The list is empty, or has lost over half of its servers. `kept` is the number of lost servers that
+   * stay in the pool. `why` is the likely cause.
+   */
   | {
       readonly code: 'list-shrunk'
       readonly listed: number
       readonly kept: number
       readonly why: string | undefined
     }
-  /** `refused`: these entries have not become servers. `ignored`: they have no effect. */
+  /**
+   * `entries` names entries that could not become servers (`list-refused`), or input that has no effect
+   * (`list-ignored`).
+   */
   | { readonly code: 'list-refused' | 'list-ignored'; readonly entries: string }
 )
 
-/** A fault of a list, or of the announcement of a service. */
+/** An alert about a list of servers, or about the registration of a service. */
 export type RegistryAlert =
   | ListAlert
-  /** `place` is a list of a registry. If several services share it, `service` has all their names. */
+  /**
+   * A service cannot be registered in the registry's list `place`. If several services share that list,
+   * `service` has all their names.
+   */
   | {
       readonly code: 'register-fails'
       readonly service: string
@@ -45,7 +54,7 @@ export type RegistryAlert =
       readonly forMs: number
     }
 
-/** The providers of containers and of the ring also pass on the alerts of routes. */
+/** Any alert of a provider. The providers for containers and for the ring also report route alerts. */
 export type ProviderAlert = RegistryAlert | RouteAlert
 
 export const REGISTRY_ALERTS: AlertTypes<RegistryAlert> = {

@@ -1,10 +1,16 @@
-/** Reads the values that programs write into etcd and ZooKeeper to announce a server. There is no standard. Pure. */
+/**
+ * Parses the values that programs write into etcd and ZooKeeper to announce a server. There is no
+ * standard format, so it accepts several. Pure.
+ */
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import { parseHostPort, quoteLine } from '../../base/tools/index.ts'
 import type { Entries, Entry } from './registry.ts'
 
-/** An entry, or the reason why it is refused. No sentence quotes a value, because a wrong prefix can lead to secrets. */
+/**
+ * An entry, or the reason why it is refused. The reason never quotes the stored value, because a wrong
+ * prefix could point to secrets.
+ */
 export type ParsedEntry =
   | { readonly entry: Entry; readonly ignored: readonly string[] }
   | { readonly refused: string }
@@ -15,10 +21,13 @@ const NO_ADDRESS = 'has no address such as 10.0.0.1:3000'
 
 const address = z.string().max(2_000).nullish()
 const number = z.union([z.number(), z.string().regex(/^\d+$/).transform(Number)]).nullish()
-/** Spring Cloud takes an instance out of service in this place. Others have any payload. */
+/**
+ * The field in which Spring Cloud marks an instance as out of service. Other programs can put anything
+ * into `payload`.
+ */
 const SpringPayload = z.object({ metadata: z.object({ instance_status: z.string() }) })
 
-/** The fields with an effect. */
+/** The fields of a stored JSON value that Muster uses. */
 const Fields = z.object({
   address, // Curator
   host: address, // SkyDNS, Nerve
@@ -36,7 +45,10 @@ const Fields = z.object({
 })
 type Fields = z.output<typeof Fields>
 
-/** These fields only describe an entry. Nobody expects an effect on a balancer. */
+/**
+ * The purely descriptive fields of an entry. They are ignored without a notice, because nobody expects
+ * them to affect a balancer.
+ */
 const DESCRIPTIONS = new Set(
   'name id tags labels Metadata registrationTimeUTC serviceType uriSpec additionalEndpoints shard ttl text'.split(
     ' ',
@@ -44,8 +56,9 @@ const DESCRIPTIONS = new Set(
 )
 
 /**
- * Reads `host:port`, a URL, or JSON. If the value has no address, the name can be `host:port`.
- * @param name the name of the node, or the key without the prefix
+ * Parses a stored value: `host:port`, a URL, or JSON. If the value has no address, `name` is tried as
+ * `host:port`.
+ * @param name the name of the ZooKeeper node, or the etcd key without the prefix
  * @param usesTls whether the pool has `server_tls`
  */
 export function readStored(name: string, value: Buffer, usesTls: boolean): ParsedEntry {
@@ -73,7 +86,9 @@ export function joinReadings(readings: Iterable<ParsedEntry>, whyEmpty: string):
   }
 }
 
-/** Makes the id of a registered instance one part of a path. People can still read `NODE:IP:PORT`. */
+/**
+ * Encodes an instance ID as one path segment. Colons are kept, so that `NODE:IP:PORT` stays readable.
+ */
 export function toStoredName(id: string): string {
   return encodeURIComponent(id).replaceAll('%3A', ':')
 }

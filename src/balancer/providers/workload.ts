@@ -1,18 +1,28 @@
-/** The thing in an orchestrator that has replicas: a service of Swarm, a group of Nomad, a deployment of Kubernetes. */
+/**
+ * An orchestrator's object that has replicas: a Swarm service, a Nomad group or a Kubernetes deployment.
+ */
 export interface Workload {
   /** @throws an error whose message is a part of a sentence for the operator */
   observe(signal: AbortSignal): Promise<WorkloadState>
-  /** Sets the number, and does not wait for the replicas. @throws an error whose message is a part of a sentence for the operator */
+  /**
+   * Sets the replica count. Does not wait for the replicas to start or stop.
+   * @throws an error whose message fits into a sentence for the operator
+   */
   scaleTo(replicas: number, signal: AbortSignal): Promise<void>
 }
 
 export interface WorkloadState {
-  /** Names it in a sentence, such as `deployment prod/api`. */
+  /** The workload's name in messages, such as `deployment prod/api`. */
   readonly name: string
-  /** The number that the orchestrator wants now. */
+  /** The replica count that the orchestrator wants now. */
   readonly replicas: number
-  /** Names somebody else who sets the number, such as `HorizontalPodAutoscaler api`. Then Muster sets none. */
+  /**
+   * The name of another autoscaler that controls the replica count, such as
+   * `HorizontalPodAutoscaler api`. If there is one, Muster does not scale.
+   */
   readonly autoscaler?: string | undefined
-  /** Names a change of version that is not over, such as `a rolling update`. Then Muster waits. */
+  /**
+   * Describes a rollout in progress, such as `a rolling update`. Muster does not scale until it ends.
+   */
   readonly deployment?: string | undefined
 }

@@ -1,4 +1,6 @@
-/** Decides which routes and servers of labels a balancer takes (docs/decisions/0020). Pure. */
+/**
+ * Decides which routes and servers from container labels a balancer accepts (docs/decisions/0020). Pure.
+ */
 import { groupBy } from '../../base/tools/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../haproxy/index.ts'
@@ -15,11 +17,17 @@ import {
 } from './route-group.ts'
 import type { AdmissionRefusal } from './sentences.ts'
 
-/** Labels have no other settings. A member could name files of the balancer, or use up its memory. */
+/**
+ * The only pool settings that labels may set. With other settings, a member could refer to files on the
+ * balancer, or use up its memory.
+ */
 const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
 const NOT_OF_LABELS = 'its agent has sent names or settings that labels cannot have'
 const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are kept for hosts with few`
-/** If the balancer has this many routes, a member gets at most as many as are still free. */
+/**
+ * Above this number of routes, each member may have at most as many routes as are still free. This keeps
+ * the last routes for members that have few.
+ */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND =
   'http-request return status 404 content-type text/plain string "No site has this name.\\n"'
@@ -27,15 +35,15 @@ const CHECK_INTERVAL_MS_MIN = 100
 
 /** The claims that `admit` decides about, and the facts that it needs beside the settings. */
 export interface AdmissionFacts {
-  /** The balancer's own member. */
+  /** The name of the member that runs this balancer. */
   readonly self: string
   readonly dashboardHost: string | undefined
-  /** The first claim comes first. */
+  /** The routes that containers ask for, oldest claim first. */
   readonly claims: readonly RouteClaim[]
   readonly formerHosts: readonly string[]
   /** The pools of `muster.yaml` that have ever had a server or a member. */
   readonly usedPools: readonly string[]
-  /** HAProxy's words about the claims that it refuses, by `claimKey`. */
+  /** HAProxy's error message for each claim that it refuses, by `claimKey`. */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
@@ -43,13 +51,16 @@ export interface AdmissionFacts {
 export interface Admission<T extends BalancerSettings = BalancerSettings> {
   /** The balancer's settings, with the routes and pools of the admitted routes. */
   readonly settings: T
-  /** The claims that have at least one route. */
+  /** The claims of which at least one route was admitted. */
   readonly admitted: readonly RouteClaim[]
-  /** The host names of these routes. */
+  /** The host names of the admitted routes. */
   readonly hosts: readonly string[]
-  /** The first route of each pool of labels, such as `example.org/api`. People know the pool by it. */
+  /**
+   * Maps each pool that labels have created to its display name: its first route, like
+   * `example.org/api`.
+   */
   readonly titles: ReadonlyMap<string, string>
-  /** The routes that claims name, and that get a 503 because no container takes them. */
+  /** The claimed routes that are answered with 503, because no container may serve them. */
   readonly blocked: ReadonlySet<string>
   /** The default pools that answer 404, because they have never been used. */
   readonly unusedPools: readonly string[]
@@ -60,11 +71,14 @@ interface Route {
   readonly host: string
   readonly path: string | null
   readonly except?: readonly string[]
-  /** Undefined: the frontend's own pool. */
+  /** The pool that gets the requests. If it is undefined, the frontend's default pool gets them. */
   readonly pool?: string
 }
 
-/** Adds the routes that the balancer's settings allow. The routes of `muster.yaml` come first. */
+/**
+ * Adds the routes from container labels to the balancer's settings, as far as these settings allow. The
+ * routes of `muster.yaml` take precedence.
+ */
 export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts): Admission<T> {
   const names = new HostNames(own, facts)
   const owners = new Owners()
@@ -150,7 +164,10 @@ export function admit<T extends BalancerSettings>(own: T, facts: AdmissionFacts)
   return { settings, admitted: [...admitted], hosts, titles, blocked, unusedPools, refusals }
 }
 
-/** Chooses the pool's `balance`. With `leastconn`, idle servers take turns, whatever their weights are. */
+/**
+ * Switches the pool to `roundrobin` if its containers have weights. With `leastconn`, idle servers would
+ * take turns, whatever their weights are.
+ */
 function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): PoolSettings {
   return replicas.some(({ hasWeights }) => hasWeights)
     ? { ...settings, balance: 'roundrobin' }
@@ -158,8 +175,9 @@ function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): P
 }
 
 /**
- * Makes a route for each path that `route` leaves out: to the next best site, or else to none.
- * @param all also the refused routes, the most exact one first
+ * Makes a route for each path in a route's `except`. It leads to the pool of the next best matching
+ * route, or else to `NO_SITE_POOL`.
+ * @param all all routes, including the refused ones, with the most specific route first
  */
 function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Route[] {
   if (except.length === 0) return []
@@ -181,8 +199,8 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
 }
 
 /**
- * Finds default pools that nothing uses. Beside label routes, they get only the requests of scanners, which
- * must not wait or count as failed.
+ * Finds the frontends' default pools that nothing uses. If the sites come from labels, such a pool gets
+ * only the requests of scanners. Those requests must not wait for a server, or count as failed.
  */
 function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
   if (own.template !== 'slots' && own.template !== 'named') return []
@@ -213,14 +231,17 @@ function withNotFound<T extends BalancerSettings>(own: T, pools: readonly string
   return { ...own, extra: { ...own.extra, pools: { ...own.extra.pools, ...lines } } }
 }
 
-/** Changes with all that HAProxy could refuse. */
+/**
+ * Returns a key for a claim. It changes whenever a part of the claim changes that HAProxy could refuse.
+ */
 export function claimKey(claim: RouteClaim): string {
   return JSON.stringify([claim.member, groupKey(claim), claim.settings])
 }
 
 /**
- * Tells whether a server may be in its pool. A pool of labels takes only servers of members whose claim is
- * admitted. A pool of `muster.yaml` takes containers with labels only if it is open to them.
+ * True if a server may be in its pool. A pool that labels have created accepts only the servers of
+ * members whose claim is admitted. A pool of `muster.yaml` accepts containers with labels only if it is
+ * listed in `labels.pools`.
  */
 export function isAdmitted(
   server: WantedServer,
@@ -233,7 +254,10 @@ export function isAdmitted(
   return admitted.some(claim => claim.pool === pool && claim.member === host)
 }
 
-/** The host names of `muster.yaml`: the balancer's own, and those for labels. */
+/**
+ * Decides which host names labels may claim. It compares the names that `muster.yaml` uses itself with
+ * the names that `labels.hosts` opens to labels.
+ */
 class HostNames {
   readonly #own: readonly string[]
   readonly #open: readonly string[] | null
@@ -251,7 +275,11 @@ class HostNames {
     this.#self = self
   }
 
-  /** The most exact name that covers `host` decides. If both lists have it, it is open. */
+  /**
+   * Returns why a member's labels may not claim `host`, or undefined if they may. The most specific
+   * matching name in `muster.yaml` decides. If the balancer uses that name itself and also opens it to
+   * labels, labels may claim it.
+   */
   refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>
       Math.max(0, ...names.filter(name => coversHost(name, host)).map(exactness))
@@ -260,7 +288,10 @@ class HostNames {
     return open === 0 ? 'host-not-listed' : undefined
   }
 
-  /** Returns routes that keep the closed names away from a route such as `*.example.org`. */
+  /**
+   * Returns routes that send the balancer's own host names to the frontend's default pool. Without them,
+   * a wildcard from labels, such as `*.example.org`, would capture these names.
+   */
   closedRoutesFor(routes: readonly Route[]): Route[] {
     return this.#own
       .filter(host => this.refusalOf(host, this.#self) === 'host-closed')
@@ -269,12 +300,12 @@ class HostNames {
   }
 }
 
-/** The claims that have got routes. */
+/** Tracks which claim owns each route and each host name. */
 class Owners {
   readonly #byRoute = new Map<string, RouteClaim>()
   readonly #byHost = new Map<string, RouteClaim[]>()
 
-  /** @returns false if a replica has the route already */
+  /** Records that a claim serves a route. @returns false if another replica already owns the route */
   add(route: Route, claim: RouteClaim): boolean {
     this.#byHost.set(route.host, [...(this.#byHost.get(route.host) ?? []), claim])
     if (this.#byRoute.has(ownedKeyOf(route))) return false
@@ -290,8 +321,9 @@ class Owners {
   }
 
   /**
-   * Finds the earlier claim that keeps a route from these replicas. Other paths of a host name, and
-   * names below a wildcard, are only for the members that have it.
+   * Finds an earlier claim that prevents these replicas from getting the route. A member that owns a
+   * host name also reserves all other paths of that name. A member that owns a wildcard reserves all
+   * names below it.
    */
   rivalOf(route: Route, replicas: readonly RouteClaim[]): RouteClaim | undefined {
     const same = this.#byRoute.get(ownedKeyOf(route))
@@ -314,12 +346,15 @@ function titleOf({ host, path }: Route): string {
   return host + withoutMark(path ?? '').replace(/\/$/, '')
 }
 
-/** `/api` and `/api*` ask for nearly the same requests, so only one claim can have them. */
+/**
+ * Returns the key under which a route is owned. `/api` and `/api*` get the same key: they match nearly
+ * the same requests, so they must not go to different claims.
+ */
 function ownedKeyOf(route: Route): string {
   return keyOf(route).replace(/\*$/, '')
 }
 
-/** Sorts the most exact host name first, then the longest path. */
+/** Compares routes for sorting: the most specific host name first, then the longest path. */
 function byExactness(a: Route, b: Route): number {
   const lengthOf = ({ path }: Route) => withoutMark(path ?? '').length
   return (
@@ -329,12 +364,17 @@ function byExactness(a: Route, b: Route): number {
   )
 }
 
-/** Returns a higher number for a more exact pattern. */
+/**
+ * Rates a host pattern: an exact name is highest, and a longer wildcard is higher than a shorter one.
+ */
 function exactness(pattern: string): number {
   return pattern.startsWith('*') ? pattern.length : Number.MAX_SAFE_INTEGER
 }
 
-/** Checks a claim with the schema of `muster.yaml`, and adds its defaults. Invalid parts are undefined. */
+/**
+ * Validates a claim's routes and settings with the schema of `muster.yaml`, and adds the defaults.
+ * `routes` or `settings` is undefined in the result if it is invalid.
+ */
 function complete({ pool, routes, settings }: RouteClaim) {
   const parse = (given: object) =>
     balancer.safeParse({
@@ -364,7 +404,7 @@ function complete({ pool, routes, settings }: RouteClaim) {
   }
 }
 
-/** @param routes of several with the same host and path, the first one counts */
+/** Adds routes and pools to the settings. If routes have the same host and path, the first one wins. */
 function withRoutes<T extends BalancerSettings>(
   own: T,
   routes: readonly Route[],

@@ -7,45 +7,51 @@ import { findRefusedRoutes } from './refused-routes.ts'
 import { LABEL_POOL_PREFIX, type RouteClaim } from './route-group.ts'
 import { type AdmissionRefusal, type RouteAlert, routeSentence } from './sentences.ts'
 
-/** The routes that containers ask for. Whoever changes `claims` must apply the balancer's settings again. */
+/**
+ * Provides the routes that containers ask for. After a change of `claims`, the balancer's settings must
+ * be applied again.
+ */
 export interface RouteSource {
-  /** The first claim comes first. */
+  /** The routes that containers ask for, oldest claim first. */
   readonly claims: readonly RouteClaim[]
-  /** Host names that claims have had. Their requests must reach no other pool. */
+  /** Host names that were claimed before. Their requests must not fall through to another pool. */
   readonly formerHosts: readonly string[]
   /** The pools of `muster.yaml` that have ever had a server or a member. */
   readonly usedPools: readonly string[]
-  /** @param hosts the names that the balancer has given to claims */
+  /** Adds to `formerHosts`. @param hosts the host names of the routes that are admitted now */
   remember(hosts: readonly string[]): void
-  /** @param pools those of `muster.yaml` that have a server or a member now */
+  /** Adds to `usedPools`. @param pools the pools of `muster.yaml` that have a server or a member now */
   rememberPools(pools: readonly string[]): void
 }
 
 interface LabelRoutesDeps {
   readonly log: Log
-  /** The name of the balancer's own member. */
+  /** The name of the member that runs this balancer. */
   readonly self: string
   readonly dashboardHost: string | undefined
   readonly source: RouteSource
-  /** Returns the containers with labels of all members, also those that are no servers. */
+  /** Returns the containers with labels on all members, including containers that get no requests. */
   readonly containers: () => readonly MemberContainers[]
 }
 
-/** Settings with the label routes that they admit. They are not in force before `LabelRoutes.putInForce`. */
+/** The balancer's settings with the admitted label routes. `LabelRoutes.putInForce` applies a plan. */
 export interface RoutePlan<T extends BalancerSettings> extends Admission<T> {
   /** The settings without label routes. */
   readonly own: T
-  /** HAProxy's words about the claims that it refuses together with `own`, by `claimKey`. */
+  /** HAProxy's error message for each claim that it refuses with the settings `own`, by `claimKey`. */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
 }
 
 const LOGGED_REFUSALS_MAX = 20
 
-/** The routes and servers that a balancer has taken from the labels of containers, and those that it has refused. No I/O. */
+/** Tracks which routes and servers from container labels a balancer has accepted or refused. No I/O. */
 export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   readonly #deps: LabelRoutesDeps
   #inForce: RoutePlan<T>
-  /** Defined during a change, because HAProxy has the new pools before the reload has ended. */
+  /**
+   * The display names of the old and the new pools, set only while a plan is being applied. HAProxy
+   * already has the new pools before its reload has ended.
+   */
   #nextTitles: ReadonlyMap<string, string> | undefined
   #refusedServers: AdmissionRefusal[] = []
   /** The admitted servers that labels have announced. */
@@ -61,12 +67,15 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     return this.#inForce
   }
 
-  /** Returns the names for people of the pools that labels have made. */
+  /** Maps each pool that labels have created to its display name, such as `example.org/api`. */
   titles(): ReadonlyMap<string, string> {
     return this.#nextTitles ?? this.#inForce.titles
   }
 
-  /** Adds the current label routes to settings. With new settings, HAProxy may take a route that it has refused. */
+  /**
+   * Adds the current label routes to the settings `own`. Routes that HAProxy has refused before stay
+   * out, unless the settings have changed: with new settings, HAProxy may accept them.
+   */
   plan(own: T): RoutePlan<T> {
     if (JSON.stringify(own) !== JSON.stringify(this.#inForce.own)) return this.#admit(own, new Map())
     const keys = new Set(this.#deps.source.claims.map(claimKey))
@@ -77,8 +86,8 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Leaves out the routes because of which HAProxy refuses a plan.
-   * @param refusalOf lets HAProxy check settings, and returns its words if it refuses them
+   * Finds the routes that make HAProxy refuse a plan, and returns a plan without them.
+   * @param refusalOf lets HAProxy check settings, and returns its error message if it refuses them
    * @returns undefined if no route is the cause
    */
   async planWithoutRefused(
@@ -110,8 +119,9 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Marks the servers as withdrawn that must not be in their pool, and notes why.
-   * @param isFrontend tells whether HAProxy itself listens at an address
+   * Returns the servers, and marks each server that is not allowed in its pool as withdrawn. Records the
+   * reasons for `alerts`.
+   * @param isFrontend returns true if HAProxy itself listens at an address
    */
   admitServers(
     servers: readonly WantedServer[],
@@ -145,7 +155,10 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     source.rememberPools(unused.filter(pool => used.has(pool)))
   }
 
-  /** Names the refused routes and servers that `labeledServers` does not have, and weights without effect. */
+  /**
+   * Returns alerts for weights that have no effect, and for refused routes and servers. Refusals that
+   * `labeledServers` already shows are left out.
+   */
   alerts(): RouteAlert[] {
     const { own, refusals } = this.#inForce
     const told = this.#deps.containers()

@@ -1,9 +1,14 @@
-/** Containers with labels, as their host tells them to the balancers. Balancers also save this. */
+/**
+ * The description of containers with labels that a host sends to the balancers. Balancers also save it.
+ */
 import * as z from 'zod'
 import { ROUTES_MAX, word } from './route-group.ts'
 import type { ContainerReason } from './sentences.ts'
 
-/** The limits for one member, and for one container. */
+/**
+ * The limit of containers with labels on one member. The next limits apply to the routes of one member,
+ * the notes of one container, and each text.
+ */
 export const CONTAINERS_MAX = 2_000
 const HOST_ROUTES_MAX = 10_000
 export const NOTES_MAX = 20
@@ -35,11 +40,13 @@ const Reason: z.ZodType<ContainerReason> = z.union([
   z.object({ code: z.literal('container-refused'), problems: text }),
 ])
 
-/** The requests that one port of a container wants. Without a `reason`, it is ready for them. */
+/**
+ * One port of a container, with the routes that it asks for. The port is ready if it has no `reason`.
+ */
 const LabeledPort = z.object({
-  /** Undefined: the container cannot take these requests. */
+  /** The pool that the port serves. Undefined if the container cannot take these requests. */
   pool: word.optional(),
-  /** For example `example.org/api`. Empty for a pool of `muster.yaml`. */
+  /** The routes, such as `example.org/api`. Empty if the port joins a pool of `muster.yaml`. */
   routes: z.array(text).max(ROUTES_MAX),
   /** `ip:port`, while the container runs. */
   address: word.optional(),
@@ -53,7 +60,7 @@ export const LabeledContainer = z.object({
   service: text.optional(),
   image: text.optional(),
   health: z.enum(['starting', 'healthy', 'unhealthy']).optional(),
-  /** Labels that have no effect, or not the wanted one. */
+  /** Notes about labels that have no effect, or not the intended effect. */
   notes: z.array(text).max(NOTES_MAX),
   ports: z.array(LabeledPort).min(1).max(ROUTES_MAX),
 })
@@ -66,7 +73,7 @@ export const HostContainers = z.object({
     .array(LabeledContainer)
     .max(CONTAINERS_MAX)
     .refine(all => routeCount(all) <= HOST_ROUTES_MAX),
-  /** Ready servers at the host's address for which its tags have no room. */
+  /** The ready servers at the host's address that do not fit into its tags. */
   unannounced: z
     .array(z.object({ pool: word, port, weight: z.int().min(0).max(256) }))
     .max(CONTAINERS_MAX),

@@ -1,30 +1,38 @@
-/** Accounts for each container with labels: it has a server on this balancer, or a reason why not. Pure. */
+/**
+ * Reports for each container with labels whether it is a server of this balancer, or else why not. Pure.
+ */
 import type { ReportContainer } from '../../cluster/api/index.ts'
 import type { Admission } from './admission.ts'
 import type { LabeledContainer, LabeledPort } from './labeled-container.ts'
 import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
 
-/** Requests that a container wants, and what becomes of them. */
+/** Some routes that a container asks for, and whether the balancer sends these requests to it. */
 export interface LabeledServerStatus {
   readonly container: ReportContainer
   /** For example `example.org/api`. */
   readonly routes: readonly string[]
-  /** Undefined: no pool takes the container for these requests. */
+  /** The container's pool for these routes. Undefined if no pool has accepted the container for them. */
   readonly pool?: string | undefined
   /** `ip:port`, while the container runs. */
   readonly address?: string | undefined
-  /** Undefined: the container is a server of `pool`. Without a balancer: it is announced. */
+  /**
+   * Why the container gets no requests. Undefined if it is a server of `pool` or, on a host without a
+   * balancer, if it is announced.
+   */
   readonly reason?: ContainerReason | AdmissionRefusal | undefined
   /** True if this balancer answers some of `routes` with 503, because no container has them. */
   readonly isBlocked?: boolean
-  /** A name of `routes` that labels may not take on this balancer, if `reason` is another one. */
+  /**
+   * A host name in `routes` that this balancer does not open to labels. It is a second obstacle, in
+   * addition to `reason`.
+   */
   readonly unlistedHost?: string | undefined
 }
 
 /** A balancer's decisions about label routes and their servers. */
 export interface RouteDecisions {
   readonly admission: Admission
-  /** The servers that it does not take. */
+  /** The servers that the balancer refuses. */
   readonly refusedServers: readonly AdmissionRefusal[]
   hasServer(pool: string, address: string): boolean
 }
@@ -36,7 +44,10 @@ export interface MemberContainers {
   readonly containers: readonly LabeledContainer[]
 }
 
-/** Returns at least one server for each container. @param decided undefined on a host without a balancer */
+/**
+ * Returns the status of a member's containers, with at least one row for each container.
+ * @param decided the balancer's decisions. Undefined on a host without a balancer
+ */
 export function labeledServers(
   { member, isAlive, containers }: MemberContainers,
   decided?: RouteDecisions,
@@ -55,7 +66,10 @@ export function labeledServers(
   })
 }
 
-/** @param unlisted maps the member's routes that labels may not take to their host names */
+/**
+ * Returns the status rows for one port of a container.
+ * @param unlisted maps each route of the member that was refused as `host-not-listed` to its host name
+ */
 function judge(
   container: ReportContainer,
   labeled: LabeledPort,

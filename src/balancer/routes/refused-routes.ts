@@ -3,15 +3,17 @@ import { claimKey } from './admission.ts'
 import type { RouteClaim } from './route-group.ts'
 
 /**
- * The limit of checks for one member: enough to find one bad claim among 500. With more bad ones, its good
- * claims go, too.
+ * The limit of HAProxy checks for one member. That is enough to find one bad claim among 500. If a
+ * member has more bad claims, some of its good claims can be refused, too.
  */
 const CHECKS_PER_MEMBER_MAX = 20
 
 /**
- * Finds the claims because of which HAProxy refuses a file, by halving those of each member.
- * @param refusalWith lets HAProxy check a file with only these claims. Returns its words if it refuses
- * @returns HAProxy's words by `claimKey`. Empty if HAProxy also refuses the file without any claim
+ * Finds the claims that make HAProxy refuse its configuration, by bisecting the claims of each member.
+ * @param refusalWith lets HAProxy check a configuration with only these claims. Returns HAProxy's error
+ * message if it refuses
+ * @returns the error message by `claimKey`. Empty if HAProxy also refuses the configuration without any
+ * claim
  */
 export async function findRefusedRoutes(
   claims: readonly RouteClaim[],
@@ -40,7 +42,10 @@ export async function findRefusedRoutes(
   return refused
 }
 
-/** Leaves out the level, the process and the line's number, because the file is not kept. */
+/**
+ * Returns the first alert in HAProxy's output, without its level, process ID and line number. The line
+ * number is useless, because the checked file is not kept.
+ */
 function firstAlert(refusal: string): string {
   const lines = refusal.split('\n')
   const alert = lines.find(line => line.includes('[ALERT]')) ?? lines[0] ?? ''

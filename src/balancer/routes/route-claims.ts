@@ -34,7 +34,10 @@ export class RouteClaims implements RouteSource {
     this.#poolChanges = new Listeners('pools', log)
   }
 
-  /** Reads the routes of the previous agent. They stay until their members tell others. Never throws. */
+  /**
+   * Loads the routes that were saved before the agent's restart. They apply until their members report
+   * new routes. Never throws.
+   */
   async load(): Promise<void> {
     try {
       const saved = await this.#file.read()
@@ -53,7 +56,7 @@ export class RouteClaims implements RouteSource {
     return this.#changes.add(listener)
   }
 
-  /** The first claim comes first. */
+  /** All claims, oldest first. */
   get claims(): readonly RouteClaim[] {
     return this.#claims
   }
@@ -71,7 +74,10 @@ export class RouteClaims implements RouteSource {
     return this.#claims.filter(claim => claim.member === member)
   }
 
-  /** Replaces the routes of a member. Logs invalid ones, and changes nothing then. */
+  /**
+   * Replaces the routes of a member. If the new routes are invalid, logs a warning and keeps the old
+   * ones.
+   */
   set(member: string, given: unknown = []): void {
     const groups = RouteGroups.safeParse(given).data
     if (groups === undefined)
@@ -86,7 +92,7 @@ export class RouteClaims implements RouteSource {
     this.#changes.notify()
   }
 
-  /** @param hosts the names that labels have now */
+  /** Adds to `formerHosts`. @param hosts the host names of the routes that are admitted now */
   remember(hosts: readonly string[]): void {
     if (hosts.every(host => this.#formerHosts.includes(host))) return
     const gone = this.#formerHosts.filter(host => !hosts.includes(host))

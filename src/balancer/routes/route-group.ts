@@ -1,16 +1,18 @@
 /** The routes that containers ask for, as agents send and save them. */
 import * as z from 'zod'
 
-/** Begins the names of the pools that labels make. */
+/** The name prefix of the pools that are created from container labels. */
 export const LABEL_POOL_PREFIX = 'site_'
 
-/** The limit for one member, and for the routes that a balancer takes from all members. */
+/** The limit of routes from one member, and also of the routes that a balancer accepts in total. */
 export const ROUTES_MAX = 500
-/** The limit for the paths that one route leaves out. */
+/** The limit of paths in one route's `except`. */
 export const EXCEPTIONS_MAX = 10
 const SETTINGS_CHARS_MAX = 1_000
 
-/** Text of another member gets into sentences, so it has no spaces or control characters. */
+/**
+ * A text from another member. It appears in messages, so it must have no spaces or control characters.
+ */
 export const word = z.string().regex(/^[!-~]{1,260}$/)
 
 /** Host and paths are written as in `muster.yaml`. `except` has paths below `path` that do not belong to the route. */
@@ -23,12 +25,15 @@ export type Route = Readonly<z.output<typeof Route>>
 
 /** Requests that the containers of one pool ask for. Agents send this to balancers, which also save it. */
 export const RouteGroup = z.object({
-  /** The oldest of the containers. */
+  /** The name of the pool's oldest container. */
   container: word,
-  /** Undefined: the container cannot take these requests, and no other site may get them. */
+  /**
+   * The pool that gets the requests. If it is undefined, the routes are blocked: the container cannot
+   * serve them, and no other site may get their requests.
+   */
   pool: word.optional(),
   routes: z.array(Route),
-  /** True if a container has another weight than 1. */
+  /** True if any of the containers has a weight other than 1. */
   hasWeights: z.boolean().optional(),
   /** Settings of the pool, written as in `muster.yaml`. */
   settings: z.looseObject({}).refine(given => JSON.stringify(given).length <= SETTINGS_CHARS_MAX),
@@ -40,26 +45,29 @@ export const RouteGroups = z
   .max(ROUTES_MAX)
   .refine(groups => groups.flatMap(({ routes }) => routes).length <= ROUTES_MAX)
 
-/** A group, and the member that has its containers. */
+/** A `RouteGroup`, with the name of the member that runs its containers. */
 export const RouteClaim = RouteGroup.extend({ member: z.string() })
 export type RouteClaim = z.output<typeof RouteClaim>
 
-/** Containers with the same key are replicas of each other, on whichever member they run. */
+/**
+ * Returns a key from a group's pool and routes. Containers with the same key are replicas of each other,
+ * even on different members.
+ */
 export function groupKey({ pool = '', routes }: RouteGroup): string {
   return [pool, ...routes.map(ruleKey).sort()].join(' ')
 }
 
-/** Returns for example `example.org/api`. */
+/** Returns a route's host and path as one text, such as `example.org/api`. */
 export function routeKey({ host, path = '' }: Route): string {
   return host + path.replace(/\/+$/, '')
 }
 
-/** Like `routeKey`, with the exceptions. */
+/** Returns the `routeKey`, followed by the route's `except` paths. */
 export function ruleKey(route: Route): string {
   return [routeKey(route), ...(route.except ?? []).toSorted()].join('!')
 }
 
-/** Removes the mark at the end of `/api*` and `/api$`. */
+/** Removes a trailing `*` (prefix match) or `$` (exact match) from a path. */
 export function withoutMark(path: string): string {
   return path.replace(/[*$]$/, '')
 }
@@ -71,7 +79,7 @@ export function coversPath(outer: string, inner: string): boolean {
   return outer === '' || inner === outer || inner === `${outer}$` || inner.startsWith(`${outer}/`)
 }
 
-/** @param pattern a host name, `*.example.org`, or `*` */
+/** True if `pattern` matches `host`. @param pattern a host name, `*.example.org`, or `*` */
 export function coversHost(pattern: string, host: string): boolean {
   return pattern.startsWith('*') ? host.endsWith(pattern.slice(1)) : pattern === host
 }

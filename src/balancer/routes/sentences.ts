@@ -10,14 +10,19 @@ import {
   type Sentences,
 } from '../../base/tools/index.ts'
 
-/** Why a container with labels gets no requests. Its host finds all but the last two. */
+/**
+ * Why a container with labels gets no requests. The container's host determines the reason, except for
+ * `container-host-silent` and `container-not-taken`, which the balancer sets.
+ */
 export type ContainerReason =
   | {
       readonly code: 'container-off' | 'container-created' | 'container-paused' | 'container-no-address'
     }
   | { readonly code: 'container-stopped'; readonly exitStatus?: number | undefined }
   | { readonly code: 'container-starting'; readonly port: number }
-  /** `output` is the last line of its health check. */
+  /**
+   * The container's health check has not passed. `output` is the last line that the check has printed.
+   */
   | {
       readonly code: 'container-unchecked' | 'container-unhealthy' | 'container-check-broken'
       readonly output?: string | undefined
@@ -25,16 +30,19 @@ export type ContainerReason =
       readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
-  /** The container's labels name `port`, which is the host's side of `innerPort`. */
+  /** The labels name the published `port` on the host, instead of `innerPort` in the container. */
   | { readonly code: 'container-port-outer'; readonly port: number; readonly innerPort: number }
-  /** Only the balancer on the container's host reaches it. `ip`: the port is published, but only on this address. */
+  /**
+   * Only the balancer on the container's own host can reach the port. `ip` is set if the port is
+   * published, but only on that address.
+   */
   | { readonly code: 'container-unpublished'; readonly port: number; readonly ip?: string | undefined }
   | { readonly code: 'container-refused'; readonly problems: string }
-  /** The container belongs to a service of Swarm, which has the labels itself. */
+  /** The labels are on a Swarm service, and not on its containers. */
   | { readonly code: 'container-of-swarm' }
   | { readonly code: 'container-host-silent' | 'container-not-taken' }
 
-/** A balancer does not take a route or a server that labels or tags of a member ask for. */
+/** Why a balancer refuses a route or a server that a member's labels or tags ask for. */
 export type AdmissionRefusal = { readonly member: string } & (
   | ({ readonly container: string; readonly route: string; readonly pool?: string | undefined } & (
       | { readonly code: 'host-not-listed' | 'host-closed'; readonly host: string }
@@ -51,23 +59,23 @@ export type AdmissionRefusal = { readonly member: string } & (
   | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
 )
 
-/** A fault of labels, or of the way to them. */
+/** An alert about container labels: they are wrong, are refused, or cannot be fetched. */
 export type RouteAlert =
   | AdmissionRefusal
-  /** Labels of a container that have no effect, or not the wanted one. */
+  /** A container has labels that have no effect, or not the intended effect. */
   | { readonly code: 'container-labels'; readonly container: string; readonly problems: string }
-  /** Containers ask for host names, and other balancers cannot ask this agent for them. */
+  /** Containers have routes, but other balancers cannot fetch them, because there is no ring key. */
   | { readonly code: 'routes-without-key' }
   /** A host has containers with labels, but this balancer's settings give labels no effect. */
   | { readonly code: 'labels-unused'; readonly host: string }
-  /** A host does not tell this balancer which containers it has. */
+  /** This balancer cannot get the list of containers from a host. */
   | { readonly code: 'containers-untold'; readonly host: string; readonly problem: string }
-  /** The engine does not tell which containers run. */
+  /** This agent cannot get the list of containers from its container engine. */
   | { readonly code: 'containers-unseen'; readonly problem: string }
   /** Containers in a pool with `balance: leastconn` have different weights. */
   | { readonly code: 'weights-need-load'; readonly pool: string }
 
-/** Each sentence follows the container's name. */
+/** The text for each `ContainerReason`. In a message, it follows the container's name. */
 export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-off': 'its label traefik.enable switches it off',
   'container-created': 'it has not been started',

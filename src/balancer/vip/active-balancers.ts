@@ -2,7 +2,7 @@
 import type { VipReport, Offer, Other } from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
-/** A balancer's word that it is active. */
+/** A balancer's statement that it is the active balancer for the address. */
 export interface Claim {
   readonly node: string
   /** The time at which the balancer became active. */
@@ -12,11 +12,13 @@ export interface Claim {
   readonly offer?: Offer | undefined
 }
 
-/** Two claims are a conflict only if both are repeated this long after they first met. */
+/**
+ * Two claims are a conflict only if both balancers still repeat them this long after the overlap began.
+ */
 const CONFIRM_MS = 300
 /**
- * The wait before an overlap counts in a planned move. The report of the former active balancer can be late
- * on a busy machine.
+ * Replaces `CONFIRM_MS` during a planned move. It is longer, because the report of the former active
+ * balancer can be late on a busy machine.
  */
 const CONFIRM_PLANNED_MS = 2_000
 const NONE_ACTIVE_AFTER_MS = 1_000
@@ -25,7 +27,10 @@ const CONFLICT_SHOWN_MS = 600_000
 export class ActiveBalancers {
   readonly #ip: string
   #names: readonly string[] = []
-  /** The claimants of the last look, as one text, and since when they are the same. */
+  /**
+   * The balancers that claimed the address in the last `look`, as JSON, and the time since which this
+   * list has not changed.
+   */
   #claimants = { key: '', sinceMs: 0 }
   #conflict: { readonly active: readonly string[]; readonly atMs: number } | undefined
   #last: string | undefined
@@ -42,7 +47,7 @@ export class ActiveBalancers {
     return this.#names
   }
 
-  /** The last balancer that was active alone. */
+  /** The most recent balancer that was the only active one. */
   get last(): string | undefined {
     return this.#last
   }
@@ -67,7 +72,7 @@ export class ActiveBalancers {
     this.#conflict = { active: [...active].sort(), atMs }
   }
 
-  /** Returns the last time with several active balancers, for ten minutes. */
+  /** Returns the last conflict, in which several balancers were active. It expires after ten minutes. */
   conflict(nowMs: number): VipReport['conflict'] {
     if (this.#conflict === undefined || nowMs - this.#conflict.atMs > CONFLICT_SHOWN_MS)
       return undefined
@@ -80,7 +85,10 @@ export class ActiveBalancers {
     return this.#names.length > 0 ? 0 : nowMs - this.#lastSeenAtMs
   }
 
-  /** @param mayMissOne this balancer cannot see all others, so one of them may be active */
+  /**
+   * Returns the problems "no active balancer" and "several active balancers", if they apply.
+   * @param mayMissOne true if this balancer cannot see all balancers, so an unseen one may be active
+   */
   problems(mayMissOne: boolean, nowMs: number): AddressProblem[] {
     const [ip, conflict] = [this.#ip, this.conflict(nowMs)]
     const isVacant = !mayMissOne && this.vacantMs(nowMs) >= NONE_ACTIVE_AFTER_MS
@@ -90,7 +98,10 @@ export class ActiveBalancers {
     ]
   }
 
-  /** Returns all claims of a confirmed conflict. Otherwise only the youngest claim counts, because the others are outdated. */
+  /**
+   * Returns the claims to believe. In a confirmed conflict, these are all confirmed claims. Otherwise it
+   * is only the newest claim, because the older claims are outdated.
+   */
   #believed(claims: readonly Claim[], nowMs: number): Claim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
     if (key !== this.#claimants.key) this.#claimants = { key, sinceMs: nowMs }
@@ -102,8 +113,9 @@ export class ActiveBalancers {
   }
 
   /**
-   * Tells whether a report has news. Each report makes a time later by its delay, so balancers that copied
-   * times from each other would never forget.
+   * Returns true if a reported conflict is newer than the stored conflict. If both name the same
+   * balancers, it must be over 5 s newer. The reason: network delay makes each reported time look a
+   * little later. Balancers that copied these times from each other would never forget a conflict.
    */
   #isNews(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true

@@ -1,11 +1,13 @@
 /**
- * This balancer's part in one address. Pure: facts go in, and what keepalived and the kernel should do comes out.
+ * Decides this balancer's role for one shared address. Pure: facts go in, and what keepalived and the
+ * kernel should do comes out.
  *
  * A planned move has four steps. Each is a change in a report, so a lost report or a new agent does no harm.
  * 1. The active balancer makes an `offer` (`handover.ts`).
  * 2. The successor is `taking`: it begins to forward packets of unknown connections to the active balancer.
  * 3. The successor raises its priority, and keepalived moves the address.
- * 4. The former active balancer `isDraining` until its last connection ends. So long, it gets those packets.
+ * 4. The former active balancer `isDraining` until its last connection ends. Until then, it receives the
+ * forwarded packets.
  *
  * Packets are forwarded to one balancer only. So a move to a third balancer waits for the end of step 4.
  */
@@ -43,27 +45,42 @@ import { VrrpPeers } from './vrrp-peers.ts'
 
 /** The part of the state that the next agent on this host needs. */
 export const memory = z.object({
-  /** True if the address is known to be the balancers' own. Only then Muster adds or removes it. */
+  /**
+   * True once it is certain that no machine outside the balancers uses the address. Only then does
+   * Muster add or remove the address.
+   */
   isVerified: z.boolean(),
   isListening: z.boolean(),
   isDraining: z.boolean(),
   lastActive: z.string().optional(),
-  /** The offer that this balancer takes. keepalived can complete the move while no agent runs. */
+  /**
+   * The offer that this balancer is accepting. It is saved, because keepalived can complete the move
+   * while no agent runs.
+   */
   taking: z.object({ from: z.string(), offer: offerSchema }).optional(),
   /** This field is set while this balancer is active. */
   active: z
     .object({
       cause: z.enum(MOVE_CAUSES),
-      /** The health with which an operator has chosen this balancer. The choice holds until the health changes. */
+      /**
+       * This balancer's health at the time when an operator moved the address here. The operator's
+       * choice holds until the health changes.
+       */
       chosenAs: z.enum(HEALTH).optional(),
-      /** The balancer that was active before, until it says that it has neither the address nor connections. */
+      /**
+       * The previous active balancer. It is cleared when that balancer reports that it has neither the
+       * address nor connections.
+       */
       former: z.object({ node: z.string(), priority: z.int(), isPlanned: z.boolean() }).optional(),
     })
     .optional(),
 })
 export type Memory = z.output<typeof memory>
 
-/** An offer to this balancer. It was seen first at `sinceMs`, and last at `seenAtMs`. */
+/**
+ * An offer of the address that this balancer is accepting. It was first seen at `sinceMs`, and last seen
+ * at `seenAtMs`.
+ */
 interface Taking {
   readonly from: string
   readonly offer: Offer
@@ -72,23 +89,41 @@ interface Taking {
 }
 
 const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
-/** A move waits this long for the stick tables. It must not wait until the offer ends, because a stop would then break all connections. */
+/**
+ * The longest time that a move waits for the stick tables to reach the successor. It must be shorter
+ * than the life of an offer. Otherwise stopping a balancer would break all its connections.
+ */
 const LEARNING_MS_MAX = 3_000
-/** The time for which a successor keeps taking over after the offer has gone, which can be before it sees the address. */
+/**
+ * A successor continues the takeover this long after the offer has disappeared. The offer can disappear
+ * before the successor sees the address on its interface.
+ */
 const TAKING_LINGER_MS = 1_000
 /** A balancer can lose the address this long before its successor's report says that it is active. */
 const SUCCESSOR_REPORT_MS_MAX = 3_000
-/** The time for a successor to raise its priority, besides VRRP's own. */
+/** The time that a successor gets to raise its priority. VRRP's own takeover time is added to it. */
 const SUCCESSOR_PRIORITY_MS = 1_000
-/** Packets that are on their way to the former active balancer can still open connections for this time. */
+/**
+ * The shortest drain after the loss of the address. During this time, packets that are still in flight
+ * can open new connections on the former active balancer.
+ */
 const DRAIN_MS_MIN = 1_000
-/** A former active balancer counts its connections this long. Some routers keep it in their ARP cache, and bring it new ones. */
+/**
+ * A balancer keeps counting its connections this long after it has lost the address. Some routers still
+ * have it in their ARP cache, and send it new connections.
+ */
 const COUNT_MS = 60_000
-/** Listeners take a vacant address one after the other, because they may not hear each other. */
+/**
+ * The length of one turn. Balancers in the role `listening` take turns to claim a vacant address,
+ * because they may not hear each other.
+ */
 const TURN_MS = 1_500
 /** Two balancers were in conflict if both were active for this time. */
 const OVERLAP_MS_MIN = 1_000
-/** The time within which a backup's health shows that its own cable is cut. Such a backup takes the address, too. */
+/**
+ * The time that a balancer needs to notice, by its health, that it is cut off from the network. A backup
+ * that is cut off hears no VRRP, so it also takes the address.
+ */
 const CUT_NOTICED_MS = 10_000
 
 export class Election {
@@ -100,7 +135,10 @@ export class Election {
   #activeSinceMs: number
   /** The time at which this balancer began to wait for its turn to take a vacant address. */
   #waitsSinceMs: number
-  /** The time at which this balancer lost the address. `isExplained`: it has looked for a conflict since. */
+  /**
+   * The time at which this balancer lost the address. `isExplained` is true if the loss was planned, or
+   * has already been checked for a conflict.
+   */
   #loss: { readonly atMs: number; isExplained: boolean } | undefined
   #taking: Taking | undefined
   #isDeaf = false
@@ -125,7 +163,10 @@ export class Election {
     return this.#handover.offer
   }
 
-  /** True while a balancer that stops has the address, or is about to get it, and can hope for a successor. */
+  /**
+   * True while a stopping balancer should still wait for its handover: time is left, and either a move
+   * is in progress, or this balancer is active and a possible successor exists.
+   */
   isHandingOver(nowMs: number): boolean {
     // On a busy host, reports come late. So a balancer counts while the ring says that it lives.
     const hasSuccessor = this.#last?.view.others.some(
@@ -295,13 +336,19 @@ export class Election {
     if (open !== undefined) this.memory.isDraining = open > 0 && getsPackets
   }
 
-  /** Returns the number of connections, if they were counted at least `afterMs` after the loss of the address. */
+  /**
+   * Returns the number of open connections. Undefined unless they were counted at least `afterMs` after
+   * this balancer lost the address.
+   */
   #countAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
     return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
   }
 
-  /** Looks for a time in which two balancers were active. After a freeze or a cut, only a later report shows it. */
+  /**
+   * Records a conflict if another balancer was already active before this balancer lost the address.
+   * After a freeze or a network partition, only a later report reveals this overlap.
+   */
   #lookForOverlap({ self }: ElectionView, other: Other | undefined, nowMs: number): void {
     const loss = this.#loss
     if (loss?.isExplained !== false || other?.active === undefined || other.heardAtMs < loss.atMs)
@@ -311,7 +358,10 @@ export class Election {
     if (overlapMs >= OVERLAP_MS_MIN) this.active.noteConflict([self.node, other.node], nowMs)
   }
 
-  /** A listener becomes a backup when it hears VRRP, when the address is vacant, or in a planned move. */
+  /**
+   * Ends the role `listening` when this balancer hears the active balancer by VRRP, when the address is
+   * vacant, or in a planned move. Also detects that VRRP packets do not arrive.
+   */
   #listen(view: ElectionView, active: Other | undefined, nowMs: number): void {
     const { memory } = this
     const { self, others, vrrp } = view
@@ -329,7 +379,10 @@ export class Election {
     this.#isDeaf = memory.isListening && active !== undefined && isUnheard
   }
 
-  /** True when step 2 is done. */
+  /**
+   * True if this balancer may raise its priority to take an offered address. That is when it has set up
+   * packet forwarding (step 2 at the top of this file), and no longer waits for stick tables.
+   */
   #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
     const taking = this.#taking
     if (taking === undefined || forwarding?.to !== taking.from) return false
@@ -379,7 +432,10 @@ export class Election {
     return this.memory.isListening ? 'listening' : 'backup'
   }
 
-  /** A listener must hear the active balancer itself, not another listener. */
+  /**
+   * Returns keepalived's unicast peers. In the role `listening`, only the active balancer is a peer, so
+   * that the packets of another listening balancer are not mistaken for the active balancer's.
+   */
   #peersOf({ others }: ElectionView): string[] {
     const active = others.filter(({ node }) => this.active.names.includes(node))
     if (!this.memory.isListening || active.length === 0) return this.#peers.sources()
@@ -396,7 +452,10 @@ export class Election {
     return reachable.find(isAliveFormer) ?? reachable.find(({ isDraining }) => isDraining)
   }
 
-  /** Returns the balancer whose connections a move to a third one would break. */
+  /**
+   * Returns the former active balancer, while this balancer forwards packets to it. A move to a third
+   * balancer would break its connections.
+   */
   #drainingFormer(view: ElectionView): string | undefined {
     const node = this.#forwardTargetOf(view)?.node
     const { forwarding } = view
@@ -404,7 +463,10 @@ export class Election {
   }
 }
 
-/** True if a balancer has the address, or no machine does. With a hook, no ARP probe can tell. */
+/**
+ * True if no foreign machine uses the address: another balancer is active for it, or nobody answers the
+ * ARP probe. With `failover.hook`, an ARP probe proves nothing, so none is needed.
+ */
 function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: ElectionView): boolean {
   if (hasAddress) return false
   const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
@@ -413,8 +475,8 @@ function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: Elec
 }
 
 /**
- * Tells whether a balancer can drain its connections. Without the address on `lo`, they end with the move.
- * Without `ss`, nobody can count them.
+ * Returns true if a balancer can drain its connections after a move. It needs the address on `lo`, or
+ * the move ends the connections. It also needs `ss` to count them.
  */
 function canDrain({ obstacle }: Standing): boolean {
   return obstacle !== 'arp-settings' && obstacle !== 'no-ss'

@@ -1,16 +1,22 @@
-/** The texts for keepalived and nft. Pure. */
+/** Generates keepalived's configuration and the commands for nft. Pure. */
 import { isIpv6, type VipPlace } from './place.ts'
 import { FAULT } from './priority.ts'
 
-/** A forwarded packet gets this TTL. It lets a stray packet go between two balancers only a few times. */
+/**
+ * The highest TTL of a forwarded packet. It is low, so that a stray packet bounces between two balancers
+ * only a few times.
+ */
 const FORWARDED_TTL = 4
 
-/** One address in keepalived. */
+/** The settings of keepalived's `vrrp_instance` for one shared address. */
 export interface VrrpInstance extends VipPlace {
   readonly ip: string
   readonly routerId: number
   readonly peers: readonly string[]
-  /** True if the peers are on this link. So a packet that has passed a router is forged (RFC 5798, 5.1.1.3). */
+  /**
+   * True if the peers are on the same link as this host. Then a VRRP packet that has passed a router is
+   * forged (RFC 5798, 5.1.1.3).
+   */
   readonly isOnLink: boolean
   /** If this is false, the instance takes part in VRRP, but never adds the address. */
   readonly isArmed: boolean
@@ -20,7 +26,10 @@ export interface KeepalivedSettings {
   readonly directory: string
   readonly user: string
   readonly intervalMs: number
-  /** A command that fails while HAProxy does not run. Without it, only the agent sees that. */
+  /**
+   * A command that fails while HAProxy does not run. Without this command, only the agent notices that
+   * HAProxy is down.
+   */
   readonly haproxyCheck: string | undefined
   readonly instances: readonly VrrpInstance[]
 }
@@ -30,7 +39,10 @@ export function nameOf(ip: string): string {
   return `muster_${ip.replaceAll(/[.:]/g, '_')}`
 }
 
-/** keepalived adds the number in the file to the instance's priority, which is 1. */
+/**
+ * Returns the content of an instance's priority file. keepalived adds this number to the instance's base
+ * priority, which is 1.
+ */
 export function priorityText(priority: number): string {
   return `${priority === FAULT ? -254 : priority - 1}\n`
 }
@@ -39,12 +51,13 @@ export function priorityText(priority: number): string {
  * Returns keepalived's configuration.
  * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
  * - Without `router_id`, keepalived looks up the host's name, and waits for a silent name server. VRRP does not use it.
- * - The script is for the time without an agent. It fails twice only if HAProxy is not started again.
+ * - The check script covers times when no agent runs. It fails twice in a row only if nobody restarts
+ *   HAProxy.
  * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
  *   without CAP_SYS_RESOURCE. The kernel then kills it.
  * - Without `vrrp_lower_prio_no_advert`, each packet that the master refuses delays its next advertisement. A new
  *   balancer that is not its peer yet would silence it.
- * - The refresh repairs ARP caches that have learned a frozen or former master.
+ * - `vrrp_garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
@@ -77,9 +90,12 @@ vrrp_script haproxy {
 }
 
 /**
- * VRRP's packets must name an address, and all balancers must name the same. They name a placeholder on `lo`, so
- * that an instance can listen without the real address. Without a peer, keepalived would use multicast. So
- * a single balancer sends to the shared address, which is itself. Without `unicast_ttl`, IPv6 packets have a hop limit of 64.
+ * Returns the `vrrp_instance` block for one address.
+ * - VRRP packets must name an address, the same on all balancers. They name a placeholder on `lo`, so
+ *   that an instance can listen without holding the real address.
+ * - Without a peer, keepalived would use multicast. So a single balancer has the shared address as its
+ *   peer, and sends to itself.
+ * - Without `unicast_ttl`, IPv6 packets have a hop limit of 64.
  */
 function instanceText(
   instance: VrrpInstance,
@@ -144,7 +160,7 @@ export function noTableText(ip: string): string {
  * - A connection with a SYN cookie, or with NAT, has no socket. So the set `opened` has those that began here.
  * - `dup` and `drop` send a packet on without routing, so the host need not be a router.
  * - While an address moves back, two balancers forward packets to each other. `dup` lowers the TTL, but never checks it.
- * - Both balancers get the news that a packet was too large, because either may have sent it.
+ * - Both balancers receive the ICMP error "packet too big", because either may have sent that packet.
  */
 export function tableText(ip: string, via: VipPlace): string {
   const [family, type, ttl, tooLarge] = isIpv6(ip)

@@ -4,11 +4,17 @@ import type { MoveCause } from './status.ts'
 import { successorOf } from './successor.ts'
 import type { ElectionView } from './view.ts'
 
-/** The time in which a successor must take an offer, besides VRRP's own. */
+/** The time in which a successor must accept an offer. VRRP's own takeover time is added to it. */
 const OFFER_MS = 5_000
-/** A balancer that stops waits this long for a successor with all servers. Then any successor will do. */
+/**
+ * A stopping balancer waits this long for a successor that has all servers. Then it accepts any
+ * successor.
+ */
 const GOOD_SUCCESSOR_MS = 8_000
-/** After this further time, the balancer stops without a successor. */
+/**
+ * After `GOOD_SUCCESSOR_MS`, a stopping balancer waits this long for any successor. Then it stops
+ * without a successor.
+ */
 export const ANY_SUCCESSOR_MS = 4_000
 
 export class Handover {
@@ -45,9 +51,9 @@ export class Handover {
   }
 
   /**
-   * Ends an offer that was not taken, and makes one if this balancer should not stay active.
+   * Ends an expired offer. Makes a new offer if this balancer should not stay active.
    * @param former the balancer that still has connections from the last move
-   * @param isChosen an operator has chosen this balancer in spite of its present health
+   * @param isChosen true if an operator has chosen this balancer in spite of its present health
    */
   decide(view: ElectionView, former: string | undefined, isChosen: boolean, nowMs: number): void {
     if (this.#offer !== undefined && nowMs >= this.#offer.untilMs) {
@@ -70,7 +76,10 @@ export class Handover {
   }
 }
 
-/** Returns undefined if the balancer stays active. A better backup alone is no cause. */
+/**
+ * Returns the reason why the active balancer should hand the address over, or undefined if there is
+ * none. That a backup is healthier is not enough.
+ */
 function causeToLeave(view: ElectionView, isChosen: boolean): MoveCause | undefined {
   const { health } = view.self
   if (health === 'down') return undefined // keepalived gives the address up at once

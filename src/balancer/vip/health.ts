@@ -25,7 +25,10 @@ export interface HealthFacts {
   readonly isDrained: boolean
   /** The number of pools with a live server. */
   readonly livePools: number
-  /** True if the ring goes on without this node. */
+  /**
+   * True if this node is cut off from the ring: it is still joining, or it has at least two other
+   * members and all of them have failed.
+   */
   readonly isAlone: boolean
 }
 
@@ -37,9 +40,15 @@ export interface MeasuredHealth {
   readonly canServe: boolean
 }
 
-/** A fault counts only after this time, because balancers see the death of a server at slightly different times. */
+/**
+ * The time for which a fault must last before the health gets worse. Balancers notice a dead server at
+ * slightly different times.
+ */
 const HOLD_DOWN_MS = 1_000
-/** One empty pool among several counts later, so that a flapping server does not move the address of all pools. */
+/**
+ * Replaces `HOLD_DOWN_MS` when only some pools are empty. It is longer, so that one flapping server does
+ * not move the address that all pools use.
+ */
 const PARTIAL_HOLD_DOWN_MS = 10_000
 
 /** Returns a negative number if `a` is better than `b`. */
@@ -49,11 +58,14 @@ export function compareHealth(a: Health, b: Health): number {
 
 /** Measures the health with hysteresis, so that one fault causes one move. */
 export class HealthMeter {
-  /** The health apart from drains, stops and a dead HAProxy, which count at once. */
+  /**
+   * The health after the hold-down time. It ignores drains, stops and a dead HAProxy, which take effect
+   * at once.
+   */
   #condition: Health | undefined
   #worseSinceMs: number | undefined
 
-  /** @param livePoolsElsewhere the highest number that another balancer reports */
+  /** @param livePoolsElsewhere the highest `livePools` that any other balancer reports */
   measure(
     facts: HealthFacts,
     isLeaving: boolean,

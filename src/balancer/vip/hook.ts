@@ -7,7 +7,7 @@ interface HookDeps {
   readonly log: Log
   readonly node: string
   readonly addresses: Pick<SharedAddresses, 'status' | 'onMove'>
-  /** The setting that is in force. */
+  /** Returns the current value of the setting `failover.hook`. */
   readonly command: () => string | null
 }
 
@@ -20,7 +20,7 @@ export interface HookFailure {
   readonly detail: string
 }
 
-/** The news for the hook about one address, and how far it is told. */
+/** The state of one address that the hook must be told, and the progress of the calls that tell it. */
 interface News {
   readonly command: string
   /** The active balancer. The name is empty if this balancer has given the address up, and no other one has it. */
@@ -40,14 +40,21 @@ interface Call {
 
 const RETRY = { minMs: 1_000, maxMs: 30_000 }
 /**
- * The active balancer repeats its call. The call of a former one may reach the provider last, or another balancer
- * may have been active during a cut that this one has never noticed (keepalived#100).
+ * The interval at which the active balancer repeats its call of the hook. The call of a former active
+ * balancer may have reached the provider later. Or another balancer may have been active during a
+ * network partition that this balancer never noticed (keepalived#100).
  */
 const REPEAT_MS = 10_000
-/** The interval of a look for a lost address or a changed setting. Only a new active balancer is reported at once. */
+/**
+ * The polling interval for a lost address or a changed setting. Only a new active balancer triggers the
+ * hook without this delay.
+ */
 const LOOK_MS = 500
 
-/** Runs one call at a time for each address, and only with the newest active balancer. */
+/**
+ * Runs `failover.hook`, one call at a time for each address. Each call names the newest active balancer,
+ * so outdated changes are skipped.
+ */
 export class FailoverHook {
   readonly #deps: HookDeps
   readonly #news = new Map<string, News>()
@@ -112,7 +119,10 @@ export class FailoverHook {
     if (statuses.size + this.#news.size > 0) this.#timer = clock.after(LOOK_MS, () => this.#look())
   }
 
-  /** Replaces outdated news. @param status undefined: this balancer does not share the address any more */
+  /**
+   * Schedules a new call of the hook if the active balancer or the command has changed.
+   * @param status undefined if this balancer no longer shares the address
+   */
   #update(ip: string, status: AddressStatus | undefined): void {
     const { clock, node } = this.#deps
     const command = this.#deps.command()

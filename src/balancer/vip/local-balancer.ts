@@ -29,7 +29,10 @@ export interface GossipClaim {
   readonly ips: readonly string[]
 }
 
-/** A new agent waits this long for the other balancers. With a hook, no ARP probe protects the active one. */
+/**
+ * The longest time that a new agent waits for the reports of the other balancers. It is longer with
+ * `failover.hook`, because then no ARP probe can find out that another balancer holds the address.
+ */
 const START_MS_MAX = { arp: 5_000, hook: 30_000 }
 export const GOSSIP_CLAIM_EVERY_MS = 500
 
@@ -68,7 +71,7 @@ export class LocalBalancer {
     this.#isLeaving = true
   }
 
-  /** Lets any successor do, also one that lacks servers. */
+  /** From now on, the handover accepts any successor, even one that lacks servers. */
   hurry(): void {
     this.#isHurried = true
   }
@@ -97,8 +100,8 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns the claim to gossip now, if one is due. Two active balancers that are cut off from each other get no
-   * reports. But gossip goes round the cut, through the other members.
+   * Returns the claim to gossip now, if one is due. Two active balancers that cannot reach each other
+   * get no reports from each other. But gossip still arrives, through the other members.
    */
   nextGossipClaim(nowMs: number): GossipClaim | undefined {
     const to = this.others.silent(nowMs).slice(0, OTHERS_MAX)
@@ -121,7 +124,11 @@ export class LocalBalancer {
     })
   }
 
-  /** @param onHost the problem that this host has found with the address, such as another owner */
+  /**
+   * Returns all problems of one address.
+   * @param onHost the problems that were found on this host, for example that another machine has the
+   *   address
+   */
   problemsOf(election: Election, onHost: readonly AddressProblem[], nowMs: number): AddressProblem[] {
     const { ip } = election
     const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
@@ -141,7 +148,10 @@ export class LocalBalancer {
     return [...election.active.problems(mayMissOne, nowMs), ...own, ...blocked]
   }
 
-  /** Names the balancers on which a planned move would break connections. A hook is the operator's choice, and no problem. */
+  /**
+   * Returns a problem for each balancer on which a planned move would break connections. The obstacle
+   * `hook` is left out, because the operator has chosen it.
+   */
   obstacles(nowMs: number): AddressProblem[] {
     return [this.#self, ...this.others.freshReports(nowMs)].flatMap(({ node: balancer, obstacle }) =>
       obstacle === undefined || obstacle === 'hook'
@@ -202,7 +212,10 @@ function toParticipant(balancer: Reported): Participant {
   return { name, role, health, isSilent: !isFresh, isDraining, connections, oldestMs, obstacle }
 }
 
-/** Returns a text that changes with a report or a saved state. Durations change all the time, so they are left out. */
+/**
+ * Converts a report or a saved state to JSON, in order to detect changes. Fields that end in `Ms` are
+ * left out, because they change all the time.
+ */
 export function withoutDurations(value: unknown): string {
   return JSON.stringify(value, (key, field: unknown) => (key.endsWith('Ms') ? undefined : field))
 }

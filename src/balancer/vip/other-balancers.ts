@@ -2,15 +2,21 @@
 import { FORGET_AFTER_MS, OTHERS_MAX, type Other, type Report } from './report.ts'
 import type { ElectionView } from './view.ts'
 
-/** Maps the other members that call themselves balancers to their state. Any member can call itself so. */
+/**
+ * Maps each other member that announces itself as a balancer to its state in the ring. This proves
+ * nothing: any member can announce that.
+ */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
 
 /** A balancer is reported to operators when it has not answered for this time. */
 export const SILENT_AFTER_MS = 10_000
 const FRESH_MS = 1_000
-/** An agent that has just started believes the reports of its predecessor this long. */
+/**
+ * For this time after the agent's start, a balancer from the saved reports is assumed to be alive, even
+ * if the ring does not list it yet.
+ */
 const ADOPTED_MS = 10_000
-/** A claim by gossip counts this long, because gossip can lose or delay its repetitions. */
+/** A claim that came by gossip stays valid this long, because its repetitions can be lost or delayed. */
 const GOSSIP_CLAIM_MS = 4_000
 
 export class OtherBalancers {
@@ -29,7 +35,7 @@ export class OtherBalancers {
     return this.#members
   }
 
-  /** Takes the ring's present members, and forgets what is too old. */
+  /** Stores the current balancer members of the ring, and drops expired reports and claims. */
   follow(members: BalancerMembers, nowMs: number): void {
     this.#members = members
     for (const [node, { heardAtMs }] of this.#known)
@@ -52,7 +58,10 @@ export class OtherBalancers {
     return isNew
   }
 
-  /** Takes the word of a silent balancer that it is active for these addresses. A balancer that answers needs no gossip. */
+  /**
+   * Records a balancer's gossiped claim that it is active for these addresses. The claim is ignored
+   * unless that balancer is `silent`, because otherwise its report says the same.
+   */
   takeGossipClaim(node: string, ips: readonly string[], nowMs: number): void {
     if (this.silent(nowMs).includes(node)) this.#gossipClaims.set(node, { ips, atMs: nowMs })
   }

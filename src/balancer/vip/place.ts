@@ -11,7 +11,10 @@ export interface HostAddress {
 
 export interface VipPlace {
   readonly interface: string
-  /** This host's own address on the interface. VRRP's packets, and those of old connections, go to it. */
+  /**
+   * This host's own IP address on the interface. Other balancers send VRRP packets and forwarded packets
+   * to it.
+   */
   readonly source: string
 }
 
@@ -20,9 +23,11 @@ export function isIpv6(ip: string): boolean {
 }
 
 /**
- * Finds the interface for an address. With a hook, the address can be outside all subnets. Then it goes to the interface of the ring.
+ * Finds the interface for a shared address, and this host's own IP address on it. With `failover.hook`,
+ * the shared address can be outside all subnets. Then the interface of the ring is used.
  * @param own this host's addresses, without the shared ones and without `lo`
- * @param options.former the last place, which stays as long as it is right, because a change reloads all balancers
+ * @param options.former the previous result. It is kept while it is valid, because a change reloads
+ *   keepalived on all balancers
  */
 export function placeOf(
   ip: string,

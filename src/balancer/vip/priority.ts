@@ -9,7 +9,9 @@ import type { Standing } from './report.ts'
 export const FAULT = 0
 export const LISTENING = 1
 export const ACTIVE = 200
-/** 255 is for the owner of an address (RFC 5798, 5.2.4). */
+/**
+ * The highest priority that Muster uses. 255 is reserved for the owner of an address (RFC 5798, 5.2.4).
+ */
 const PRIORITY_MAX = 254
 
 const BACKUP: Readonly<Record<Health, number>> = {
@@ -22,9 +24,15 @@ const BACKUP: Readonly<Record<Health, number>> = {
   leaving: 20,
   down: FAULT,
 }
-/** A backup waits (256 − priority) / 256 intervals longer. With this step, two backups do not take over at once. */
+/**
+ * The difference in priority between one backup and the next. In VRRP, a backup delays its takeover by
+ * (256 − priority) / 256 intervals. So with this difference, two backups do not take over at once.
+ */
 const STEP = 40
-/** The active balancer gets these points, so that a backup of the same health does not take the address. */
+/**
+ * The bonus that `yieldingPriority` adds for the active balancer, so that a backup with the same health
+ * does not take the address.
+ */
 const ACTIVE_POINTS = 10
 
 /** @param position the number of backups that should take over before this one */
@@ -34,7 +42,10 @@ export function backupPriority({ health, livePools }: Standing, position: number
   return Math.max(LISTENING + 1, Math.min(BACKUP[health], limit) - STEP * position)
 }
 
-/** Returns the priority of an active balancer that should give way, but reaches no other agent for a planned move. */
+/**
+ * Returns the lowered priority of an active balancer that is unhealthy, but reaches no other agent to
+ * plan a move. A healthier backup then takes over by VRRP.
+ */
 export function yieldingPriority(health: Health): number {
   return BACKUP[health] + ACTIVE_POINTS
 }

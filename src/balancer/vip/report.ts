@@ -9,14 +9,17 @@ import { MOVE_CAUSES, OBSTACLES, ROLES } from './status.ts'
 export const OTHERS_MAX = 15
 
 /**
- * The time after which a balancer is forgotten. Without an agent, it can still run keepalived, which takes
- * the address if it gets no VRRP packets.
+ * A silent balancer is forgotten after this time. The time is long, because its keepalived can still run
+ * without an agent. That keepalived would take the address if it got no more VRRP packets.
  */
 export const FORGET_AFTER_MS = 24 * 3_600_000
 
 const name = z.string().max(128)
 const number = z.number().min(0)
-/** An address is checked strictly, because it gets into keepalived's file and into nft's commands. */
+/**
+ * An IP address in canonical form. The check is strict, because the text is written into keepalived's
+ * configuration and into nft commands.
+ */
 const ip = z.string().refine(text => canonicalIp(text) === text)
 const cause = z.enum(MOVE_CAUSES)
 
@@ -26,16 +29,24 @@ export type Offer = z.output<typeof offer>
 
 const addressReport = z.object({
   ip,
-  /** The balancer's own address on that interface. Without one, the balancer takes no part in VRRP. */
+  /**
+   * The balancer's own IP address on the interface of `ip`. Without it, the balancer takes no part in
+   * VRRP.
+   */
   source: ip.optional(),
-  /** The sources of all balancers that this one knows of, and how long each has been silent. */
+  /**
+   * The `source` addresses of all balancers that the sender knows, and how long each has been silent.
+   */
   peers: z.array(z.object({ source: ip, silentMs: number })).max(OTHERS_MAX + 1),
   role: z.enum(ROLES),
   /** The balancer's priority in VRRP. */
   priority: z.int().min(0).max(255),
   /** True if the address is no longer in the balancer's configuration. */
   isRemoved: z.boolean(),
-  /** True if the balancer listens, and gets no VRRP packet from the active one. */
+  /**
+   * True if the balancer has the role `listening`, but receives no VRRP packets from the active
+   * balancer.
+   */
   isDeaf: z.boolean(),
   /** True if the balancer was active, and may still have connections. */
   isDraining: z.boolean(),
@@ -46,14 +57,14 @@ const addressReport = z.object({
   offer: offer.optional(),
   /** The balancer to which this one forwards the packets of unknown connections. */
   forwardsTo: name.optional(),
-  /** The last time with several active balancers. */
+  /** The last conflict: which balancers were active at the same time, and how long ago. */
   conflict: z.object({ active: z.array(name).max(OTHERS_MAX + 1), agoMs: number }).optional(),
 })
 export type VipReport = z.output<typeof addressReport>
 
 export const report = z.object({
   node: name,
-  /** The version changes with each other field, except durations. */
+  /** Changes whenever any other field of the report changes, except for durations. */
   version: z.int(),
   health: z.enum(HEALTH),
   /** The number of pools that the balancer can serve. */
@@ -71,11 +82,17 @@ export interface Other extends Standing, VipReport {
   readonly heardAtMs: number
   /** True if the balancer has answered in the last second. */
   readonly isFresh: boolean
-  /** True if the report is fresh, or the ring does not call the balancer failed yet. Its agent may just restart. */
+  /**
+   * True if the report is fresh, or the ring has not marked the balancer as failed yet. A silent agent
+   * may only be restarting.
+   */
   readonly isPresent: boolean
 }
 
-/** Orders balancers by who should get an address first. All balancers find the same order. */
+/**
+ * Compares two balancers, so that the best candidate for an address sorts first. All balancers compute
+ * the same order.
+ */
 export function bestFirst(a: Standing, b: Standing): number {
   return compareHealth(a.health, b.health) || b.livePools - a.livePools || (a.node < b.node ? -1 : 1)
 }

@@ -1,4 +1,7 @@
-/** The alerts and sentences about shared addresses. Commands use them, too, so this file loads no other file of the module. */
+/**
+ * The alerts and sentences about shared addresses. The CLI uses them too, so this file imports only
+ * types from the rest of the module.
+ */
 import {
   type Advice,
   age,
@@ -28,7 +31,7 @@ import type {
 export type MoveMessage = MoveRefusal | (Move & { readonly code: 'vip-moved' })
 export type AddressMessage = AddressProblem | MoveMessage
 
-/** A balancer's part in an address, as the API tells it. */
+/** A balancer's state for one shared address, as the API returns it. */
 interface Balancer {
   readonly name: string
   readonly role: string
@@ -48,7 +51,10 @@ interface Address {
 
 const FIREWALL = 'IP protocol 112 (VRRP) and TCP port 7947'
 
-/** The balancer works, but only at its own addresses. */
+/**
+ * The common fields of the alerts that say that a balancer cannot hold a shared address. The balancer
+ * still works at its own addresses.
+ */
 const CANNOT_HOLD = {
   topic: 'host',
   level: 'error',
@@ -206,7 +212,7 @@ const ROLES: Readonly<Record<Exclude<VipRole, 'active'> | 'former active' | 'unk
   fault: 'cannot hold it',
 }
 
-/** Each text follows "on lb-1,". */
+/** The explanation of each obstacle. Each text continues a sentence that begins like "on lb-1,". */
 const OBSTACLES: Readonly<Record<Obstacle, string>> = {
   'no-nft': 'the program nft is missing. Install the package nftables there',
   'no-ss': 'the program ss is missing. Install the package iproute2 there',
@@ -235,14 +241,17 @@ export function addressSummary(address: Address): string {
   return `${start}${parts.join('; ')}${parts.length === 1 ? '; no other balancer shares it' : ''}`
 }
 
-/** Returns the role to show. A balancer without power has last said that it is the active balancer. */
+/**
+ * Returns the role to display. The reported role can be outdated: a balancer that has lost power still
+ * has `active` in its last report.
+ */
 export function addressRole({ active }: Address, { name, role, isSilent }: Balancer): string {
   if (active.includes(name)) return 'active'
   if (isSilent) return 'unknown'
   return role === 'active' ? 'former active' : role
 }
 
-/** Says how healthy a balancer is, and how far its move of an address is. */
+/** Describes a balancer's health, and the progress of its handover or drain. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent does not answer'
   const move = balancer.role === 'active' ? ifKnown`; hands over to ${movingTo}` : ''
@@ -250,7 +259,7 @@ export function addressBalancerText({ movingTo }: Address, balancer: Balancer): 
   return say`${healthText(balancer.health)}${move}${rest}`
 }
 
-/** Says what a drained balancer still has, such as `it still holds a shared address`. */
+/** Describes what a drained balancer is still used for, such as `it still holds a shared address`. */
 export function addressUseText(
   use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
 ): string {

@@ -1,4 +1,4 @@
-/** The shared addresses as the other modules see and move them. */
+/** The types with which other modules read the status of shared addresses, and move them. */
 import { MusterError } from '../../base/tools/index.ts'
 import type { Health } from './health.ts'
 
@@ -33,7 +33,7 @@ export const OBSTACLES = [
 ] as const
 export type Obstacle = (typeof OBSTACLES)[number]
 
-/** One balancer's part in one address, as that balancer has last told it. */
+/** One balancer's state for one shared address, from that balancer's last report. */
 export interface Participant {
   readonly name: string
   readonly role: VipRole
@@ -42,7 +42,10 @@ export interface Participant {
   readonly isSilent: boolean
   /** True if the balancer was active, and may still have connections. The active one forwards their packets. */
   readonly isDraining: boolean
-  /** The number of those connections. It is 0 unless `isDraining`, and undefined before the first count. */
+  /**
+   * The number of connections that are still draining. It is 0 unless `isDraining`, and undefined before
+   * the first count.
+   */
   readonly connections: number | undefined
   /** The age of the oldest connection, ms, if HAProxy tells it. */
   readonly oldestMs: number | undefined
@@ -51,7 +54,10 @@ export interface Participant {
 
 export interface AddressStatus {
   readonly ip: string
-  /** The balancers that have the address now. Normally that is one. A silent one counts only if nobody else has the address. */
+  /**
+   * The balancers that hold the address now, normally exactly one. A silent balancer is listed only if
+   * no other balancer holds the address.
+   */
   readonly active: readonly string[]
   /** The balancer to which the active one hands the address over now. */
   readonly movingTo: string | undefined
@@ -88,17 +94,24 @@ export type AddressProblem =
       readonly balancer: string
       readonly active: string
     }
-  /** A machine answers for the address, and no balancer says that it holds it. `mac` undefined: this host, by another program. */
+  /**
+   * A machine answers ARP for the address, but no balancer claims it. If `mac` is undefined, another
+   * program has added the address on this host.
+   */
   | { readonly code: 'vip-taken'; readonly ip: string; readonly mac: string | undefined }
   /** Somebody else has put the address on an interface of this backup, in the last 10 minutes. Muster has removed it. */
   | { readonly code: 'vip-removed'; readonly ip: string }
   /** No interface has the address in its subnet, or `failover.interface` is missing, down, or has no address of that family. */
   | { readonly code: 'vip-no-interface'; readonly ip: string; readonly interface: string | undefined }
-  /** `program`: `keepalived`, or `ip` of iproute2. */
+  /** A required program is not installed. `program` is `keepalived`, or `ip` from iproute2. */
   | { readonly code: 'vip-program-missing'; readonly program: string }
   /** The agent lacks NET_ADMIN or NET_RAW. */
   | { readonly code: 'vip-no-rights' }
-  /** keepalived refuses its file, keeps ending, or was frozen and has been replaced. `detail`: its words, or the supervisor's. It has no log before its first start. */
+  /**
+   * keepalived rejects its configuration, keeps exiting, or was frozen and has been restarted. `detail`
+   * is the message of keepalived or of the supervisor. `hasLog` is false before keepalived's first
+   * start.
+   */
   | { readonly code: 'vip-keepalived-fails'; readonly detail: string; readonly hasLog: boolean }
   /** Another keepalived on this host has the same `virtual_router_id` in `file`. */
   | {
@@ -116,7 +129,10 @@ export interface MoveRequest {
   readonly ip: string
   /** The successor. Default: the healthiest other balancer. */
   readonly to?: string | undefined
-  /** True if the address moves even if connections break, or `to` is less healthy than the active balancer. */
+  /**
+   * If true, the address moves even if connections break, or if `to` is less healthy than the active
+   * balancer.
+   */
   readonly isForced: boolean
 }
 
@@ -159,12 +175,21 @@ export class MoveRefusedError extends MusterError {
 
 /** The shared addresses of a balancer. Without `balancer.address`, the lists are empty. */
 export interface SharedAddresses {
-  /** Returns the addresses without a question to anybody, because the balancers tell each other all changes at once. */
+  /**
+   * Returns the status of each address from memory. No request is needed, because the balancers report
+   * each change to each other at once.
+   */
   status(): readonly AddressStatus[]
   problems(): readonly AddressProblem[]
-  /** Reports each new active balancer, also the first one after a boot. @returns a function that ends the reports */
+  /**
+   * Calls the listener for each new active balancer, including the first one after a boot.
+   * @returns a function that removes the listener
+   */
   onMove(listener: (move: Move) => void): () => void
-  /** Tells where an address of this balancer would go, or why it would not. Changes nothing. */
+  /**
+   * Returns the balancer to which `move` would hand the address, or the reason why it would refuse.
+   * Changes nothing.
+   */
   checkMove(request: MoveRequest): MoveTarget | MoveRefusal
   /**
    * Hands over an address that this balancer holds. Resolves when the other balancer has it. The open

@@ -7,7 +7,10 @@ import type { MoveRefusal, MoveRequest, MoveTarget } from './status.ts'
 export interface Balancers {
   readonly self: Standing
   readonly others: readonly Other[]
-  /** The former active balancer, while it still has connections. So long, the last move runs. */
+  /**
+   * The former active balancer, while it still has connections. The last move is not finished until they
+   * have ended.
+   */
   readonly former: string | undefined
 }
 
@@ -29,10 +32,12 @@ export function targetOf({ ip, to, isForced }: MoveRequest, all: Balancers): Mov
 }
 
 /**
- * Returns the target for an active balancer that is drained, stops, or cannot serve.
- * @param options.canServe false: visitors suffer now, so the move does not wait for the running one
- * @param options.isUrgent the balancer stops in a moment, so any successor is better than none
- * @param options.failedOffers each offer that was not taken gives the next successor its turn
+ * Chooses the successor for an active balancer that is drained, stops, or cannot serve.
+ * @param options.canServe if false, visitors already get errors, so the move does not wait for the
+ *   previous move to finish
+ * @param options.isUrgent true if the balancer stops in a moment, so any successor is better than none
+ * @param options.failedOffers the number of offers that were not accepted. After each, the next
+ *   candidate is tried
  */
 export function successorOf(
   all: Balancers,
@@ -57,8 +62,9 @@ export function successorOf(
 }
 
 /**
- * Plans a move that may wait for the running one. Only one balancer can get forwarded packets, so a move to
- * a third one waits, but a move back does not.
+ * Returns the target of a move, with the balancer whose drain the move must wait for. Packets can be
+ * forwarded to only one balancer. So a move to a third balancer waits, but a move back to the former
+ * active balancer does not.
  */
 function afterRunningMove({ node }: Other, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }
@@ -68,7 +74,10 @@ function ranked({ others }: Balancers): Other[] {
   return others.filter(isCandidate).sort(bestFirst)
 }
 
-/** Returns the candidates with which visitors lose nothing. The first ones need no wait, and break no connection. */
+/**
+ * Returns the candidates that can serve visitors as well as this balancer can. Candidates to which a
+ * move breaks no connection and needs no wait come first.
+ */
 function replacementsAmong(candidates: readonly Other[], { self, former }: Balancers): Other[] {
   const costOf = ({ node, obstacle }: Other) => (obstacle ? 2 : 0) + (node === former ? 0 : 1)
   return candidates

@@ -1,13 +1,16 @@
-/** The input and the output of the election for one address. Times are those of the clock. */
+/** The input and the output of the election for one address. Times come from `Clock.nowMs`. */
 import type { Other, Standing } from './report.ts'
 import type { AddressSettings } from './schema.ts'
 import type { Move, Obstacle } from './status.ts'
 
 export type VrrpState = 'MASTER' | 'BACKUP' | 'FAULT'
 
-/** The things that keepalived and the kernel say about one address. */
+/** The state of one address, as keepalived and the kernel report it. */
 export interface AddressFacts {
-  /** keepalived's instance for the address, if it runs. Only an instance that `isArmed` adds the address as the master. */
+  /**
+   * The state of keepalived's VRRP instance for the address, if it runs. In the state MASTER, the
+   * instance adds the address only if `isArmed` is true.
+   */
   readonly vrrp:
     | { readonly state: VrrpState | undefined; readonly sinceMs: number; readonly isArmed: boolean }
     | undefined
@@ -15,23 +18,25 @@ export interface AddressFacts {
   readonly hasAddress: boolean
   /** This host's own address on the interface, as it was last seen. */
   readonly source: string | undefined
-  /** True if the interface has a cable, and `source`. */
+  /** True if the interface has a link, and still has the IP address `source`. */
   readonly hasSource: boolean
   /** True if no machine has answered the last ARP probe for the address. */
   readonly isUnanswered: boolean
-  /** The last attempt to forward packets to a balancer. */
+  /** The last attempt to set up packet forwarding: to which balancer, and whether it works. */
   readonly forwarding: { readonly to: string; readonly works: boolean } | undefined
   /** The last count of this host's connections to the address. */
   readonly counted: { readonly open: number; readonly atMs: number } | undefined
-  /** The time at which the oldest of those connections began, if HAProxy has told it. */
+  /** The start time of the oldest connection in `counted`, if HAProxy has reported it. */
   readonly oldestSinceMs: number | undefined
   readonly obstacle: Obstacle | undefined
 }
 
-/** All that the election knows. */
+/** The complete input of one `Election.decide`. */
 export interface ElectionView extends AddressFacts {
   readonly self: Standing
-  /** See `MeasuredHealth`. */
+  /**
+   * False if HAProxy does not answer, or lacks servers that another balancer has. See `MeasuredHealth`.
+   */
   readonly canServe: boolean
   readonly others: readonly Other[]
   /** The balancers that do not answer, but say by gossip that they are active. */
@@ -44,17 +49,17 @@ export interface ElectionView extends AddressFacts {
   readonly isLeaving: boolean
   /** True if the stop has no more time to wait for a good successor. */
   readonly isHurried: boolean
-  /** The balancers whose stick tables are still on their way to this one. */
+  /** The balancers from which this balancer's HAProxy is still receiving stick tables. */
   readonly learningFrom: readonly string[]
   readonly failover: Pick<AddressSettings['failover'], 'interval' | 'drain' | 'hook'>
 }
 
-/** The things that keepalived and the kernel should do. */
+/** The election's decision for one address: what keepalived and the kernel should do. */
 export interface WantedVip {
   readonly priority: number
   /** True if keepalived may put the address on the interface. */
   readonly isArmed: boolean
-  /** The addresses of the balancers in VRRP. */
+  /** The IP addresses of the balancers that are keepalived's unicast peers. */
   readonly peers: readonly string[]
   /** The balancer that gets the packets of unknown connections. */
   readonly forwardTo: Other | undefined

@@ -2,12 +2,12 @@
 import { type VipReport, FORGET_AFTER_MS, OTHERS_MAX, type Other } from './report.ts'
 
 export class VrrpPeers {
-  /** Maps the source of each balancer to the last time at which any balancer heard its agent. */
+  /** Maps each balancer's own IP address to the last time at which any balancer heard from its agent. */
   #heardAtMs = new Map<string, number>()
 
   /**
-   * Learns the peers, also those that other balancers name. After a boot, only they can tell of a balancer
-   * whose agent is gone.
+   * Collects the peers from the reports of the other balancers: their own addresses, and the peers that
+   * they list. After a boot, these lists are the only way to learn of a balancer whose agent is down.
    */
   learn(others: readonly Other[], nowMs: number): void {
     const heard = others.flatMap(({ source, peers, heardAtMs }) => [

@@ -2,9 +2,11 @@
 import { FAULT } from './priority.ts'
 import type { AddressFacts, WantedVip } from './view.ts'
 
-/** keepalived is replaced if the interface differs this long from what keepalived says. */
+/** keepalived is restarted if its reported state and the address on the interface disagree this long. */
 const MISMATCH_MS_MAX = 3_000
-/** An address that stays this long on a backup was added by somebody else. */
+/**
+ * If the address stays on a backup's interface this long, Muster assumes that somebody else added it.
+ */
 const FOREIGN_MS = 500
 const REMOVAL_SHOWN_MS = 600_000
 
@@ -16,7 +18,8 @@ export class Watchdog {
   #removedAtMs = -Infinity
 
   /**
-   * @param isWatched false while the address is not Muster's to change, or has no interface
+   * Compares keepalived's state with the interface, and records any mismatch.
+   * @param isWatched false while Muster may not change the address, or has found no interface for it
    * @returns true if the address must be removed from the interface
    */
   look(
@@ -37,7 +40,7 @@ export class Watchdog {
     return isForeign
   }
 
-  /** True if keepalived says one thing, and the interface has shown another for seconds. */
+  /** True if keepalived's state and the interface have disagreed for more than `MISMATCH_MS_MAX`. */
   isKeepalivedStuck(nowMs: number): boolean {
     return this.#mismatchMs(nowMs) > MISMATCH_MS_MAX
   }

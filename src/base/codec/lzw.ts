@@ -73,7 +73,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
   const lengths = new Uint16Array(CODES)
   let newCode = END_CODE
   let width = WIDTH_MIN
-  /** Number of bytes of the previous code. 0 if there was none, or if the table is full. */
+  /** Number of bytes that the previous code decoded to. 0 at the start, or if the table is full. */
   let previousLength = 0
   let position = 0
   let bits = 0
@@ -121,7 +121,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
   }
 }
 
-/** Returns a power of two. Nearly all packets are short and need few slots. */
+/** Returns the size of the hash table for an input, as a power of two. Short packets need few slots. */
 function slotCount(bytes: number): number {
   let slots = 256
   while (slots < 4 * bytes && slots < SLOTS_MAX) slots *= 2

@@ -134,7 +134,7 @@ export class MsgpackReader {
   }
 }
 
-/** Tells a map from an array. `head` must start one of the two. */
+/** True for a map, false for an array. `head` must be the first byte of a map or an array. */
 function isMap(head: number): boolean {
   return (head & 0xf0) === 0x80 || head >= 0xde
 }

@@ -38,7 +38,7 @@ function characterAt(bytes: Buffer, position: number): Buffer | undefined {
   return undefined
 }
 
-/** Joins byte strings. The result is not a `Buffer`, whose `slice` would not copy. */
+/** Joins byte strings. Returns a plain `Uint8Array`, because `slice` of a `Buffer` does not copy. */
 export function concat(parts: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(parts))
 }

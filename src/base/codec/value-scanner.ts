@@ -17,7 +17,7 @@ export class ValueScanner {
   /** Number of values that must still be scanned: the current value, then those inside it. */
   #valuesToScan = 1
 
-  /** @param valueBytesMax maximum size, only for values that arrive in several chunks */
+  /** @param valueBytesMax the maximum size of a value. It is checked only while a value is incomplete */
   constructor(valueBytesMax: number) {
     this.#valueBytesMax = valueBytesMax
   }
@@ -60,7 +60,7 @@ export class ValueScanner {
     return value
   }
 
-  /** Allocates twice the needed size, so that short chunks rarely cause a copy. */
+  /** Enlarges the buffer to twice the needed size, so that short chunks rarely cause a copy. */
   #grow(bytes: number): void {
     const larger = Buffer.alloc(2 * (this.pendingBytes + bytes))
     this.#buffer.copy(larger, 0, this.#start, this.#end)

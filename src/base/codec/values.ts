@@ -75,7 +75,11 @@ export function asBytes(field: Field): Uint8Array {
   throw new CodecError('expected bytes')
 }
 
-/** Reads nil as 0, as Go does. The other `as…` functions also give an empty value. @throws CodecError */
+/**
+ * Reads an integer from 0 to `max`. Nil is read as 0, as in Go. The other `as…` functions also read nil
+ * as an empty value.
+ * @throws CodecError for any other value
+ */
 export function asUint(field: Field, max = Number.MAX_SAFE_INTEGER): number {
   if (isNil(field)) return 0
   if (typeof field === 'number' && field >= 0 && field <= max) return field

@@ -25,7 +25,10 @@ export interface WireType<T> {
   readonly decode: (field: Field) => T
 }
 
-/** `encode` returns a plain object, so that two records can be written as one map. */
+/**
+ * The wire type of a record. `encode` returns a plain object, so that a caller can merge two records
+ * into one map.
+ */
 interface RecordType<T> extends WireType<T> {
   readonly encode: (value: T) => { [name: string]: MsgpackValue }
 }
@@ -40,9 +43,9 @@ export const text = basicType(asText)
 export const bool = basicType(asBool)
 export const bytes = basicType(asBytes)
 export const int = basicType(asInt)
-/** A number above `max` is invalid. */
+/** The wire type of an unsigned integer. A number above `max` is invalid. */
 export const uint = (max: number) => basicType(field => asUint(field, max))
-/** A number above `max` is read as `max`. */
+/** The wire type of an unsigned integer. A number above `max` is read as `max`. */
 export const cappedUint = (max: number) => basicType(field => Math.min(Number(asBigUint(field)), max))
 
 export function list<T>(item: WireType<T>): WireType<readonly T[]> {
@@ -63,7 +66,7 @@ export function optional<T>(type: WireType<T>): WireType<T | undefined> {
   }
 }
 
-/** Leaves an undefined field out. `optional` writes nil instead. */
+/** Makes a type whose field is left out if it is undefined. In contrast, `optional` writes nil. */
 export function omittable<T>(type: WireType<T>): WireType<T | undefined> {
   return {
     encode: value => (value === undefined ? undefined : type.encode(value)),

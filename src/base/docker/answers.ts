@@ -1,7 +1,10 @@
-/** The parts of the engine's answers that Muster uses, in the engine's own names. Go writes `null` for what is empty. */
+/**
+ * Schemas for the fields that Muster uses in the engine's answers, with the engine's own names. The
+ * engine is written in Go, so an empty list or map can be `null`.
+ */
 import * as z from 'zod'
 
-/** An id becomes a part of the next request's path. */
+/** An id from the engine. It must be hexadecimal, because Muster puts it into the paths of requests. */
 const Id = z.string().regex(/^[0-9a-f]+$/)
 const Address = z.object({ IPAddress: z.string().optional() })
 const NetworkSettings = Address.extend({ Networks: z.record(z.string(), Address).nullish() }).nullish()

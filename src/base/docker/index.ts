@@ -1,6 +1,6 @@
 /**
- * docker: talks to a container engine over its socket, by Docker's HTTP API. Works with Docker from 20.10 on,
- * and with Podman.
+ * docker: talks to a container engine over its socket, through Docker's HTTP API. Works with Docker
+ * 20.10 or later, and with Podman.
  */
 export * from './answers.ts'
 export { DockerClient } from './drivers/client.ts'

@@ -7,7 +7,9 @@ export interface LogFrame {
 }
 
 const HEADER_BYTES = 8
-/** The engine cuts lines at 16 KiB. */
+/**
+ * The maximum size of a frame. Real frames are much smaller, because the engine splits lines at 16 KiB.
+ */
 const FRAME_BYTES_MAX = 1 << 20
 
 /**

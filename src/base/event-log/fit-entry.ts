@@ -12,7 +12,7 @@ const LIMITS: readonly (readonly [items: number, characters: number])[] = [
 ]
 /** Objects that are nested deeper are replaced by `…`. */
 const DEPTH_MAX = 6
-/** Reserved for the fields that each record adds to its entry, such as index and time. */
+/** The bytes reserved for the fields that a record adds to its entry, such as index and time. */
 const HEAD_BYTES = 1024
 const BODY_BYTES_MAX = RECORD_BYTES_MAX - HEAD_BYTES
 /** Maximum size of the changes in one record of a receipt. The other fields get the rest. */
@@ -20,13 +20,16 @@ const CHANGES_BYTES_MAX = 40 * 1024
 const OTHERS_BYTES_MAX = BODY_BYTES_MAX - CHANGES_BYTES_MAX
 /** Maximum size of one change or server. Longer ones are shortened. */
 const ITEM_BYTES_MAX = 8 * 1024
-/** Maximum number of shortened lists and texts whose full lengths are in the field `cut`. */
+/**
+ * Maximum number of entries in the field `cut`. It holds the full lengths of shortened lists and texts.
+ */
 const CUTS_MAX = 16
 
 /**
- * Returns the contents of the records for an entry. Most entries fit into one record. In long
- * entries, lists and texts are cut, and the field `cut` has their full lengths. But a receipt
- * keeps all its changes, if necessary in several records: the pools are rebuilt from them.
+ * Fits an entry into the size limit of records, and returns the body of each record. Most entries fit
+ * into one record. In a long entry, lists and texts are cut, and the field `cut` holds their full
+ * lengths. A receipt keeps all its changes, because the pools are rebuilt from them. So a receipt can
+ * need several records.
  */
 export function fitEntry(entry: EventLogEntry): object[] {
   if (bytesOf(entry) <= BODY_BYTES_MAX) return [entry]

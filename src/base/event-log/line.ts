@@ -56,7 +56,7 @@ export function decodeLine(line: Buffer): AnyRecord | undefined {
   }
 }
 
-/** False if the record cannot contain the text. Faster than decoding the record. */
+/** A quick filter that needs no decoding. Returns false if the record certainly lacks the text. */
 export function mayContainText(line: Buffer, text: string): boolean {
   return line.includes(JSON.stringify(text).slice(1, -1))
 }

@@ -56,7 +56,7 @@ export class Pools {
     }
   }
 
-  /** Returns a copy of `earlier` with the changes from this object. */
+  /** Returns a copy of `earlier`, with the changes of this object applied on top. */
   appliedTo(earlier: Pools): Pools {
     const result = new Pools({ isComplete: earlier.#isComplete })
     const remaining = [...earlier.#servers].filter(([key]) => !this.#removed.has(key))
@@ -111,8 +111,8 @@ export class Pools {
 }
 
 /**
- * A server's address identifies it. Its name can change, for example from `web-1` to
- * `web-1:80`.
+ * Returns the map key of a server. The key uses the address, because the name can change, for example
+ * from `web-1` to `web-1:80`.
  */
 function keyOf(pool: string, address: string): string {
   return `${pool}\0${address}`

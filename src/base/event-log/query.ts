@@ -76,7 +76,9 @@ export class PageBuilder {
     return { records, more: this.hasMore, damaged: this.damaged }
   }
 
-  /** True if the page is too large with more records. A single record is always allowed. */
+  /**
+   * True if adding these bytes and records makes the page too large. A page of one record always fits.
+   */
   #exceedsLimits(moreBytes: number, moreRecords: number): boolean {
     const count = this.#lines.length + moreRecords
     return count > this.#limit || (count > 1 && this.#bytes + moreBytes > PAGE_BYTES_MAX)

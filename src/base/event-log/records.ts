@@ -1,6 +1,6 @@
 /** The records of the event log. Each is a JSON object with an index, a time and a kind. */
 
-/** A reason as a code, with the values in its sentence. */
+/** A reason as a code. Further fields hold the values that the code's sentence needs. */
 export interface RecordedReason {
   readonly code: string
 }
@@ -62,7 +62,7 @@ export interface ReceiptCause {
   readonly what: string
   readonly member?: string
   readonly seenBy?: string
-  /** The changed setting, or the generation to which the operator went back. */
+  /** The setting that has changed, or the configuration generation that the operator rolled back to. */
   readonly configuration?: string
 }
 
@@ -81,12 +81,12 @@ export interface ReceiptChange {
 /** The changes that were applied to HAProxy together. */
 export interface RecordedReceipt {
   readonly id: string
-  /** `muster`, or who requested the changes, for example an operator. */
+  /** The name of whoever requested the changes, for example an operator. Otherwise `muster`. */
   readonly actor: string
   readonly causes: readonly ReceiptCause[]
   /**
-   * `file`: HAProxy got no commands and no reload, for example because Muster only wrote its
-   * file.
+   * How the changes were applied. `file`: HAProxy got no commands and no reload, for example because
+   * Muster only wrote the configuration file.
    */
   readonly method: 'runtime' | 'reload' | 'file'
   /** Why a reload was needed. */
@@ -112,7 +112,7 @@ export interface CommandEntry {
   /** The reason that the operator gave. */
   readonly reason?: string | undefined
   readonly tookMs?: number
-  /** The paths of the settings that `apply` has changed. Their values can be secret. */
+  /** The paths of the settings that `apply` has changed. The values are left out: they can be secret. */
   readonly settings?: readonly string[]
   readonly server?: string | undefined
   /** Why the command was refused, as a text. `why` has the code. */
@@ -131,7 +131,7 @@ export interface OutlierEntry {
   readonly why?: Readonly<Record<string, unknown>>
 }
 
-/** A drain, or a stop that has waited for its pool. */
+/** Records a drain, or a stop that had to wait so that its pool keeps enough servers. */
 export interface GuardEntry {
   readonly kind: 'guard'
   /** `drain`, `last server` or `min_servers`. */
@@ -178,7 +178,9 @@ export interface StatusEntry {
   readonly sinceMs?: number | undefined
 }
 
-/** The number of a service's replicas changed from `before` to `after`, or this host starts or stops one. */
+/**
+ * A service's replica count changed from `before` to `after`, or this host starts or stops a replica.
+ */
 export interface ScaleEntry {
   readonly kind: 'scale'
   readonly service: string
@@ -191,7 +193,7 @@ export interface ScaleEntry {
   readonly why: RecordedReason
 }
 
-/** A shared address has a new active balancer, more than one, or none. */
+/** A shared address has moved to another balancer, or now has several active balancers, or none. */
 export interface AddressEntry {
   readonly kind: 'address'
   readonly address: string
@@ -215,7 +217,9 @@ export type EventLogEntry =
   | AgentEntry
 
 export type EventLogRecord = EventLogEntry & {
-  /** Sort records by index, not by time: the clock can be set back. Indexes can have gaps. */
+  /**
+   * The record's sequence number, which can have gaps. Sort by it, because the clock can be set back.
+   */
   readonly index: number
   /** Wall clock time in milliseconds since 1970. */
   readonly at: number
@@ -240,7 +244,7 @@ export interface LastAgentEvent {
   readonly at: number
 }
 
-/** A part of a snapshot: servers as they were after the record with this index. */
+/** One part of a snapshot. It lists servers as they were after the record with the number `index`. */
 export interface SnapshotRecord {
   readonly kind: 'snapshot'
   readonly index: number

@@ -1,8 +1,9 @@
 /**
- * Reaches the servers of other programs, such as registries and log servers: addresses, TLS, tokens from files, and HTTP.
- *
- * Each wait has a deadline, and each answer has a limit. The message of an error is a part of a sentence for the
- * operator, and shows no secret. Import this module only from code that is loaded late.
+ * Connects to the servers of other programs, such as registries and log servers. Handles addresses, TLS,
+ * tokens from files, and HTTP.
+ * Each wait has a deadline, and each answer has a size limit. Error messages show no secret, and are
+ * written to be used inside a sentence for the operator. Import this module only from code that is
+ * loaded lazily.
  */
 export {
   asksForTls,

@@ -25,7 +25,7 @@ export const login = {
 
 export const tokenFile = path.optional().describe('A file with the token. It is read for each request.')
 
-/** Each setting is useless without the one beside it. */
+/** Maps a setting to the other setting that it requires. */
 const NEEDS = {
   user: 'password_file',
   password_file: 'user',
@@ -34,7 +34,10 @@ const NEEDS = {
   token_header: 'token_file',
 }
 
-/** Returns an issue for each setting of a connection that lacks its other half. */
+/**
+ * Returns an issue for each setting whose required partner is missing, such as `user` without
+ * `password_file`.
+ */
 export function missingHalves(given: Readonly<Record<string, unknown>>) {
   return Object.entries(NEEDS)
     .filter(([key, other]) => given[key] !== undefined && given[other] === undefined)

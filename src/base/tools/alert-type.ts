@@ -1,4 +1,7 @@
-/** Describes an alert. The module that raises an alert owns its type; `diagnostics` makes one list of all alerts. */
+/**
+ * Describes an alert. The module that raises an alert owns its type; `diagnostics` makes one list of all
+ * alerts.
+ */
 import { say } from './sentences.ts'
 
 /**
@@ -13,10 +16,16 @@ import { say } from './sentences.ts'
 export const LEVELS = ['ok', 'info', 'intended', 'notice', 'warning', 'error'] as const
 export type Level = (typeof LEVELS)[number]
 
-/** The kind of an alert's subject. `host`: the node that raises the alert. `member`: other nodes, as it sees them. */
+/**
+ * The kind of thing that an alert is about. `host` is the node that raises the alert. `member` is
+ * another node, as the raising node sees it.
+ */
 export type Topic = 'host' | 'member' | 'service' | 'container' | 'server' | 'pool' | 'replicas'
 
-/** An impact on users that an alert proves without any request. `diagnostics/alerts/impacts.ts` explains each. */
+/**
+ * An impact on users that follows from an alert alone, without measuring requests.
+ * `diagnostics/alerts/impacts.ts` explains each value.
+ */
 export type ProvenImpact =
   | 'down'
   | 'cut-off'
@@ -32,15 +41,17 @@ export type ProvenImpact =
   | 'slow'
   | 'no-site'
 
-/** All that Muster knows and says about one code. `Fields` are the facts that its words need. */
+/** Defines one alert code: its level and all its texts. `Fields` are the values that the texts need. */
 export interface AlertType<Fields> {
   readonly topic: Topic
   readonly level: ByFields<Level, Fields>
-  /** The name that `muster why` takes. Default: the node. */
+  /**
+   * Returns the name of the alert's subject, as the argument for `muster why`. Default: the node's name.
+   */
   readonly subject?: (fields: Fields) => string | undefined
-  /** The subject in a title, if people know it by another name. */
+  /** Returns the subject's name for titles, if people know it by another name than `subject`. */
   readonly name?: (fields: Fields) => string
-  /** The sentence of `muster why`, `doctor` and `status`. */
+  /** The sentence that `muster why`, `muster doctor` and `muster status` print for the alert. */
   readonly sentence: ByFields<string, Fields>
   /** A few words for the summary. Default: `has a problem`. */
   readonly title?: ByFields<Title, Fields>
@@ -48,15 +59,23 @@ export interface AlertType<Fields> {
   readonly cause?: (fields: Fields) => string | undefined
   /** The next step. Default: `muster why` or `muster doctor`. */
   readonly advice?: (fields: Fields) => Advice | undefined
-  /** Default: none. Then the requests decide. */
+  /**
+   * The impact on users that the alert proves. Default: none, so the measured requests decide the
+   * impact.
+   */
   readonly impact?: ByFields<ProvenImpact | undefined, Fields>
-  /** The words in the balancer's box on the dashboard, for an alert about the balancer itself. */
+  /** The label in the balancer's box on the dashboard. Only for an alert about the balancer itself. */
   readonly balancerNote?: string
-  /** True if the alert names no cause. Most symptoms are also part of each normal start. */
+  /**
+   * True if the alert shows only a symptom, not its cause. Most symptoms also appear in a normal start.
+   */
   readonly isSymptom?: true
 }
 
-/** Has a type for each code. Each type gets the fields of its own code, and the name of the node that raises it. */
+/**
+ * A table with an `AlertType` for each alert code. Its functions receive the fields of that code, and
+ * the name of the node that raises the alert.
+ */
 export type AlertTypes<Alert extends { readonly code: string }> = {
   readonly [Code in Alert['code']]: AlertType<Alert & { readonly code: Code; readonly node: string }>
 }
@@ -64,7 +83,10 @@ export type AlertTypes<Alert extends { readonly code: string }> = {
 /** A value that is the same for all alerts of a code, or a function of their fields. */
 export type ByFields<T, Fields> = T | ((fields: Fields) => T)
 
-/** The words around the names in a summary, such as `Pools` web and api `have errors`. */
+/**
+ * The text before and after the subjects' names in a summary. In "Pools web and api have errors",
+ * `prefix` is "Pools" and `present` is "have errors".
+ */
 export interface Title {
   readonly prefix?: Words
   readonly present: Words
@@ -73,10 +95,13 @@ export interface Title {
   readonly note?: string
 }
 
-/** A pair if the words depend on the number of names. */
+/** A text, or its singular and plural forms if it depends on the number of names. */
 export type Words = string | readonly [singular: string, plural: string]
 
-/** Make `command` with `shell` if it has a field. */
+/**
+ * A next step for the operator: a text, and an optional command. If the command contains a field of the
+ * alert, build it with `shell`.
+ */
 export type Advice = readonly [text: string, command?: string]
 
 export const DOCTOR = 'muster doctor'
@@ -87,7 +112,7 @@ export const NO_ANSWER: Title = {
   past: 'did not answer',
 }
 
-/** The shared part of all alerts about a disk that takes no files. */
+/** The properties shared by all alerts about a full or read-only disk. */
 export const UNWRITABLE_DISK = {
   topic: 'host',
   level: 'error',
@@ -111,7 +136,7 @@ export function is(state: string): Title {
   return { present: [`is ${state}`, `are ${state}`], past: [`was ${state}`, `were ${state}`] }
 }
 
-/** Makes the title for something that the subject has, such as `errors`. */
+/** Makes a title of the form "has …", for example "has errors". */
 export function has(what: string): Title {
   return { present: [`has ${what}`, `have ${what}`], past: `had ${what}` }
 }
@@ -122,8 +147,9 @@ export function ofPool(title: Title): Title {
 }
 
 /**
- * A tag for commands. People copy them, and names can come from untrusted peers.
- * @returns `muster doctor` if a word is missing, or not safe for a shell
+ * A template tag that builds a shell command for people to copy. It checks the inserted words, because
+ * names can come from untrusted peers.
+ * @returns `muster doctor` instead if a word is missing, or is not safe for a shell
  */
 export function shell(
   parts: TemplateStringsArray,

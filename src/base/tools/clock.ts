@@ -28,7 +28,7 @@ export const systemClock: Clock = {
   },
 }
 
-/** About 24 days. If a delay is longer, Node.js waits only 1 ms. */
+/** The longest delay of `setTimeout`, about 24 days. With a longer delay, Node.js waits only 1 ms. */
 const TIMEOUT_MS_MAX = 0x7fff_ffff
 
 /** Waits for `delayMs`. @throws the reason of `signal` if it is aborted */

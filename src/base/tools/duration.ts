@@ -9,7 +9,7 @@ const UNIT_MS: Readonly<Record<string, number>> = {
   h: 3_600_000,
 }
 
-/** Ten years. A longer duration is a mistake. */
+/** The longest accepted duration: ten years. A longer duration is a mistake. */
 const DURATION_MS_MAX = 10 * 366 * 24 * 3_600_000
 
 /**

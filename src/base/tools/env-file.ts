@@ -5,7 +5,10 @@ const UNQUOTED = /^[ \t]*(?:export[ \t]+)?(\w+)=(?!["'`])/
 /** Only a `#` after a space begins a comment, as in shells and Compose. */
 const COMMENT = /[ \t]#/
 
-/** Reads the variables in a file such as `.env`. The time is linear, because root reads the files of other users. */
+/**
+ * Parses the variables in a file such as `.env`. It runs in linear time, because root parses files that
+ * other users can write.
+ */
 export function parseEnvFile(text: string): Record<string, string> {
   const variables = { ...parseEnv(text) } as Record<string, string>
   // Node.js ends a value at each `#`, which cuts secrets such as Django's.

@@ -18,7 +18,8 @@ export class AssertionError extends Error {
 }
 
 /**
- * Also throws in production. Use it only for conditions that are true unless Muster has a bug.
+ * Throws an `AssertionError` if the condition is false, also in production. Use it only for conditions
+ * that are always true unless Muster has a bug.
  */
 export function assert(condition: unknown, message: string): asserts condition {
   if (!condition) throw new AssertionError(message)

@@ -13,7 +13,9 @@ export function formatAge(ms: number): string {
   return seconds < 86_400 ? `${Math.floor(seconds / 3_600)} h` : `${Math.floor(seconds / 86_400)} d`
 }
 
-/** Formats a duration more finely than `formatAge`, rounded: `300 ms`, `90 s`, `3 min`, `30 h`, `2 days`. */
+/**
+ * Formats a duration more finely than `formatAge`, rounded: `300 ms`, `90 s`, `3 min`, `30 h`, `2 days`.
+ */
 export function formatDuration(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)} ms`
   if (ms < 120_000) return `${Math.round(ms / 1000)} s`

@@ -21,7 +21,8 @@ export interface Log {
 export const silentLog: Log = { error() {}, warn() {}, info() {}, debug() {}, child: () => silentLog }
 
 /**
- * Adds the component's name to each line. Users' scripts may read `room`, so do not rename it.
+ * Returns a logger that adds the component's name to each line, in the field `room`. Do not rename that
+ * field: users' scripts may read it.
  */
 export function componentLog(log: Log, component: string): Log {
   return log.child({ room: component })

@@ -5,7 +5,7 @@ interface PollOptions {
   readonly pauseMs: number
   /** The pause before the first attempt. Default: none. */
   readonly firstPauseMs?: number
-  /** The last attempt begins after this time. Default: no limit. */
+  /** The time limit. When it is reached, one last attempt is made. Default: no limit. */
   readonly timeoutMs?: number
   /** An abort ends a pause at once, and no attempt follows. */
   readonly signal?: AbortSignal

@@ -4,5 +4,8 @@
 export const REPLICAS_MAX = 1_000
 export const HOST_REPLICAS_MAX = 200
 
-/** The default of `down_after`. With 5 minutes, 35 times as many requests were late in a simulation of rough traffic. */
+/**
+ * The default of `down_after`: 10 minutes. In a simulation of bursty traffic, 5 minutes caused 35 times
+ * as many late requests.
+ */
 export const DOWN_AFTER_MS = 600_000

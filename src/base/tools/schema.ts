@@ -1,6 +1,6 @@
 /**
- * Types of values in `muster.yaml`, for the schemas of all modules. `index.ts` does not export
- * them, because they load zod. It takes 12 MB, and only readers of a configuration need it.
+ * Types of values in `muster.yaml`, for the schemas of all modules. `index.ts` does not export them,
+ * because they load zod. Zod takes 12 MB, and only code that reads a configuration needs it.
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
@@ -55,7 +55,10 @@ function parseAddress(written: string, defaultPort: number): Address | undefined
   return isIP(ip) === 0 ? undefined : { ip, port: parsed.port }
 }
 
-/** The schemas of paths. Relative paths start at the directory of the configuration file. */
+/**
+ * The registry of all schemas whose values are paths. Relative paths start at the directory of the
+ * configuration file.
+ */
 export const pathSchemas = z.registry<{
   /** `with-dot`: only a text that begins with a dot is a relative path. */
   readonly isPath: true | 'with-dot'

@@ -1,20 +1,23 @@
 /**
- * Decides what is secret. All that people can read goes through these functions: the log, the
- * event log, the answers of the API, and errors about files.
+ * Finds and hides secrets. All text for people goes through these functions: the log, the event log, the
+ * answers of the API, and errors about files.
  */
 
 const HIDDEN = '***'
 const NEW_HIDDEN = '***new***'
 
-/** Parts of the names of secret settings, variables, options and headers. */
+/** The words that mark a setting, variable, option or header as secret if its name contains one. */
 const WORDS =
   'passw(?:or)?d|passphrase|secret|token|credential|api[-_]?key|private[-_]?key|cookie[-_]?key|authorization|' +
   'encrypt|balancer[-_]?key|rpc[-_]?auth'
 const NAME = `[\\w.-]{0,40}(?:${WORDS})[\\w.-]{0,40}`
-/** A word of HAProxy's file. It can have quotes and escaped spaces. */
+/** Matches one argument in HAProxy's configuration. It can have quotes and escaped spaces. */
 const VALUE = `(?:"(?:\\\\.|[^"\\\\])*"|'[^']*'|(?:\\\\.|[^\\s\\\\"'])+)`
 
-/** The second group of each rule is the secret. Limits keep hostile texts from taking hours. */
+/**
+ * The patterns that find secrets. The second group of each pattern is the secret. Repetitions are
+ * limited, so that a hostile text cannot take hours to match.
+ */
 const RULES: readonly RegExp[] = [
   /(:\/\/[^\s:/@"']{0,80}:)([^\s/@"']{1,200})(?=@)/g, // postgres://shop:PASSWORD@db/shop
   new RegExp(`(${NAME}=)("[^"]*"|'[^']*'|[^\\s"',;&)}\\]]+)`, 'gi'), // DB_PASSWORD=…, ?token=…
@@ -30,7 +33,7 @@ const RULES: readonly RegExp[] = [
   /((?:jwt_verify|hmac|aes_gcm_enc|aes_gcm_dec)\()([^)\n]+)/g,
 ]
 
-/** Matches every text that a rule can match. It is faster than the rules. */
+/** A fast filter that runs before `RULES`. A text that does not match it cannot match any rule. */
 const MAY_HAVE_SECRET = new RegExp(
   `${WORDS}|://[^\\s"]{1,300}@|[\\w+/]{22}=|stats +auth| AUTH|jwt_verify|hmac|aes_gcm`,
   'i',
@@ -38,7 +41,7 @@ const MAY_HAVE_SECRET = new RegExp(
 
 /**
  * Replaces the secrets in a text by `***`.
- * @param before an earlier version of the text. Other secrets are replaced by `***new***`
+ * @param before an earlier version of the text. A secret that is not in it becomes `***new***`
  */
 export function hideSecrets(text: string, before = text): string {
   if (!MAY_HAVE_SECRET.test(text)) return text
@@ -66,7 +69,10 @@ export function withoutSecrets<T>(value: T, before?: string): T {
   return JSON.parse(hideSecretsInJson(JSON.stringify(value), before)) as T
 }
 
-/** Variables of services, keys of sticky cookies, commands that often have a token, and settings whose own name says that they are secret. */
+/**
+ * Matches the paths of secret settings: environment variables of services, keys of sticky cookies,
+ * commands that often contain a token, and settings with a word from `WORDS` in their name.
+ */
 const SECRET_SETTING = new RegExp(
   `(?:^|\\.)env(?:ironment)?(?:\\.|$)|\\.key$|^notify$|\\.failover\\.hook$|\\.from\\.command(?:\\.run)?$|(?:${WORDS})[^.]*$`,
   'i',

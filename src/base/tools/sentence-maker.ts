@@ -1,24 +1,34 @@
-/** Turns codes into sentences for people. No code ever reads a sentence, so the sentences can change at any time. */
+/**
+ * Turns codes into sentences for people. No code ever reads a sentence, so the sentences can change at
+ * any time.
+ */
 import { quoteLine } from './format.ts'
 import { ifKnown } from './sentences.ts'
 
-/** Has a sentence for each code in the field `Key`. A function gets the fields of its own code, and must not throw if one is missing. */
+/**
+ * A table with a sentence for each code. `Key` names the message's field that holds the code. A sentence
+ * can be a function of the message. That function must not throw if a field is missing.
+ */
 export type Sentences<Message extends Record<Key, string>, Key extends string = 'code'> = {
   readonly [Code in Message[Key]]: string | ((message: Message & Record<Key, Code>) => string)
 }
 
 type Fields = Readonly<Record<string, unknown>>
 type Sentence = string | ((message: never) => string)
-/** Has sentences, or alert types, by their codes. */
+/** Maps each code to its sentence, or to an alert type that contains the sentence. */
 type Table = Readonly<Record<string, Sentence | { readonly sentence: Sentence }>>
 
-/** A message names a further one in `also`. This limit ends a chain that another agent has made up. */
+/**
+ * The maximum number of messages that are chained by their field `also`. Another agent could send a
+ * chain of any length.
+ */
 const CHAIN_LENGTH_MAX = 4
 
 /**
- * Makes a function that returns the sentence for a message, as one printable line. That function never throws: the
- * message can come from another agent or from the event log, so its code can be unknown, and its fields can be anything.
- * @param tables maps the field that has the code of a message to the table for such codes
+ * Makes a function that returns the sentence for a message, as one printable line. That function never
+ * throws, even for an unknown code or wrong fields. Both can occur, because a message can come from
+ * another agent or from the event log.
+ * @param tables the tables of sentences, by the name of the message's field that holds the code
  */
 export function sentenceMaker<Message>(
   tables: Readonly<Record<string, Table>>,

@@ -7,12 +7,12 @@ import { formatAge, formatBytes, formatCount, shorten } from './format.ts'
 /** A value in a sentence. A list becomes `a, b and c`. */
 export type SentenceField = string | number | readonly (string | number)[] | undefined
 
-/** Stands for a value that a sentence needs, but does not have. */
+/** The placeholder for a missing value in a sentence. */
 export const MISSING = '(unknown)'
 
 /** Matches the alerts at the end of HAProxy's output, which only say that there were errors. */
 const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
-/** These characters control a terminal, begin a new line, or turn the direction of the text. */
+/** Matches characters that control a terminal, begin a new line, or change the direction of the text. */
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 const NAMES_MAX = 5
 const LINE_LENGTH_MAX = 300
@@ -43,7 +43,10 @@ export function count(number: number | undefined, noun: string): string | undefi
   return isNumber(number) ? formatCount(number, noun) : undefined
 }
 
-/** Formats a number of bytes, such as `3 MiB`. @returns undefined for 0, which stands for a size that is not known */
+/**
+ * Formats a number of bytes, such as `3 MiB`.
+ * @returns undefined for 0, which stands for a size that is not known
+ */
 export function size(bytes: number | undefined): string | undefined {
   return isNumber(bytes) && bytes > 0 ? formatBytes(bytes) : undefined
 }
@@ -54,7 +57,9 @@ export function utc(time: string | undefined): string | undefined {
   return `${time.slice(0, 19).replace('T', ' ')} UTC`
 }
 
-/** Formats a part of the whole, such as `half`. */
+/**
+ * Formats a fraction: 0.5 becomes `half`, and 0.25 `a quarter`. Other numbers are returned unchanged.
+ */
 export function share(part: number | undefined): SentenceField {
   if (part === 0.5) return 'half'
   return part === 0.25 ? 'a quarter' : part
@@ -72,7 +77,7 @@ function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[
   return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }
 
-/** @returns undefined for an empty list, and for all that is not a `SentenceField` */
+/** Formats a field as text. @returns undefined for an empty list, or a value of an unexpected type */
 function textOf(field: unknown): string | undefined {
   if (!Array.isArray(field)) return valueText(field)
   if (field.length === 0) return undefined
@@ -86,8 +91,9 @@ function valueText(value: unknown): string | undefined {
 }
 
 /**
- * Returns HAProxy's first alert with a cause, or else the first line of the text. A long line is cut
- * in the middle: it begins with the place of the error, and can end with the wrong word.
+ * Picks the most useful line of a text: HAProxy's first `[ALERT]` that names a cause, or else the first
+ * line. A long line is cut in the middle, because its start locates the error, and its end can name the
+ * faulty word.
  */
 function mainLine(text: string): string {
   if (!text.includes('\n')) return text

@@ -5,12 +5,14 @@ import { printable } from '../output/table.ts'
 
 const POLL_MS = 300
 const WAIT_MS_MAX = 90_000
-/** If the next order begins within this time, the command waits for it. */
+/**
+ * After a failed order of a certificate, the command keeps waiting if the retry is due within this time.
+ */
 const RETRY_MS_MAX = 10_000
 
 /**
- * Waits for the certificates that are missing or due, and prints the outcome.
- * @returns false if one has not come. Its balancer keeps trying
+ * Waits for the certificates that are missing or due for renewal, and prints the outcome.
+ * @returns false if a certificate was not issued in time. The balancer keeps trying to get it
  */
 export async function waitForCertificates(socket: string): Promise<boolean> {
   const read = async () => (await apiRequest(socket, 'GET /v1/status')).balancer?.certificates ?? []

@@ -12,15 +12,16 @@ interface FollowedDeploy extends DeployBegun {
   readonly isOwn: boolean
 }
 
-/** How long the agent may wait for news before it answers. */
+/** How long the agent may hold a request open while the deploy has no new event (long polling). */
 const WAIT_MS = 5_000
 const RETRY_MS = 500
 
 /**
- * Prints the events of a deploy until it ends. Waits a minute for an agent that does not answer, because
- * the next agent knows how far the deploy came.
+ * Prints the events of a deploy until it ends. If the agent does not answer, retries for a minute,
+ * because a restarted agent still knows the progress of the deploy.
  * @param signal aborted by Ctrl-C
- * @returns the last report. It has no `end` if the deploy is out of sight, or was only followed until Ctrl-C
+ * @returns the last report. It has no `end` if the agent could not be asked any more, or if the user
+ * pressed Ctrl-C while following somebody else's deploy
  */
 export async function followDeploy(
   deploy: FollowedDeploy,

@@ -7,7 +7,7 @@ import { printable } from '../output/table.ts'
 import { isAgentStarting } from './agent-state.ts'
 
 const POLL_MS = 2_000
-/** The first pause is short, because most drains are complete almost at once. */
+/** The pause before the first poll. It is short, because most drains are complete almost at once. */
 const FIRST_POLL_MS = 250
 
 export interface DrainWaitOptions {
@@ -58,7 +58,7 @@ export function drainExitCode({ done, takenBack }: DrainReport): number {
   return done ? EXIT.ok : EXIT.timedOut
 }
 
-/** Says that the drain stays, although the command ends. */
+/** Returns the message that the drain stays in force, although the command ends. */
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`

@@ -11,15 +11,15 @@ const WAIT_MS = 5_000
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_PER_HOST = 5
 const RETRY_MS = 500
-/** A host that does not have the service may get it later. */
+/** The pause before a host that lacks the service is asked again. It may get the service later. */
 const NOT_FOUND_RETRY_MS = 10_000
 /** How often to look for new hosts. */
 const MEMBERS_MS = 1_000
 
-/** Stands for the agent that forwards the requests to all hosts. */
+/** The key in `#silentNodes` for the local agent, which forwards the requests to all hosts. */
 const LOCAL = ''
 
-/** Prints new lines of hosts until `signal` is aborted. */
+/** Follows the logs of one or more hosts, and prints their new lines until `signal` is aborted. */
 export class LogFollower {
   readonly #printer: LogPrinter
   readonly #sinceMs: number
@@ -27,7 +27,7 @@ export class LogFollower {
   readonly #following = new Map<string | undefined, Promise<void>>()
   readonly #silentNodes = new Set<string>()
 
-  /** @param sinceMs where hosts begin that have not answered before */
+  /** @param sinceMs the time of the first line to read from a host that has not answered before */
   constructor(printer: LogPrinter, sinceMs: number, signal: AbortSignal) {
     this.#printer = printer
     this.#sinceMs = sinceMs
@@ -71,7 +71,7 @@ export class LogFollower {
     return Math.max(PAUSE_MS_MIN, this.#following.size * PAUSE_MS_PER_HOST)
   }
 
-  /** Says once in each outage which agent does not answer. */
+  /** Prints a message if an agent does not answer, but only once for each outage. */
   #reportOutage({ node = '', failure }: HostLogSource): void {
     if (failure === undefined) {
       this.#silentNodes.delete(node)

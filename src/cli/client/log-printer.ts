@@ -21,7 +21,7 @@ export class LogPrinter {
     if (lines.length > 0) print(lines.map(this.#formatLine).join('\n'))
   }
 
-  /** Prints new lines soon. */
+  /** Prints new lines after `holdMs`, so that earlier lines of other hosts can still be sorted in. */
   add(lines: readonly HostLine[]): void {
     if (this.#holdMs === 0) return this.print(lines)
     const dueMs = systemClock.nowMs() + this.#holdMs
@@ -35,7 +35,7 @@ export class LogPrinter {
     this.#printUntil('9') // later than all times
   }
 
-  /** A line that is due also brings all earlier ones. */
+  /** Prints the lines that have waited for `holdMs`, and all held lines with an earlier timestamp. */
   #printDue(): void {
     const nowMs = systemClock.nowMs()
     const due = this.#held.filter(({ dueMs }) => dueMs <= nowMs)

@@ -6,7 +6,7 @@ import {
 } from '../../cluster/api/index.ts'
 
 export interface HostLine extends LogLineReport {
-  /** Undefined without `--everywhere`. */
+  /** The host that has logged the line. Undefined without `--everywhere`. */
   readonly node: string | undefined
 }
 
@@ -16,14 +16,16 @@ interface LogChoice {
   readonly grep?: string | undefined
 }
 
-/** The beginning of the first page. */
+/** Says where in the log the first request starts to read. */
 export interface LogStart {
   readonly sinceMs?: number | undefined
-  /** The page has only this number of the newest lines. */
+  /** Reads only the newest `count` lines. */
   readonly count?: number | undefined
 }
 
-/** A host that is cut off must not delay the lines of the others for longer. */
+/**
+ * The timeout for a host's answer, so that an unreachable host does not delay the lines of other hosts.
+ */
 const ANSWER_MS_MAX = 4_000
 
 /** Reads the logs of one host. After an outage, continues after the last line. */
@@ -94,7 +96,7 @@ export async function* linesByTime(
   }
 }
 
-/** All times have the same form, so they can be compared as text. */
+/** True if `line` is older than `other`. All timestamps have one format, so they compare as text. */
 function isBefore(line: HostLine, other: HostLine | undefined): boolean {
   return other === undefined || line.at < other.at
 }

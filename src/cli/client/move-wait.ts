@@ -4,7 +4,10 @@ import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 
-/** How far a move is. `returned`: the former active balancer has the address again. */
+/**
+ * The progress of moving a shared address from one balancer to another. The state `returned` means that
+ * the address has gone back to the first balancer.
+ */
 export interface MoveProgress extends AddressMoved {
   readonly state: 'done' | 'waiting' | 'returned'
   /** The connections that the former active balancer still has. Undefined: not known. */
@@ -14,12 +17,17 @@ export interface MoveProgress extends AddressMoved {
 }
 
 const POLL_MS = 250
-/** The age of the oldest connection changes each second. So a line is printed at most this often. */
+/**
+ * The shortest time between two progress lines. Without it, a line would be printed each second, because
+ * the line contains the age of the oldest connection.
+ */
 const PRINT_MS = 2_000
 
 /**
- * Prints the progress until the former active balancers have no connections, the time is up, or `signal` is aborted.
- * @param asked the balancer of each move that is asked. `from` knows its connections first, and `to` decides the next move
+ * Prints the progress of address moves until the former active balancers have no connections, the time
+ * is up, or `signal` is aborted.
+ * @param asked which balancer of each move is polled. `from`, the former active balancer, is the first
+ * to know its connections. `to`, the new active balancer, decides whether the next move may begin
  * @returns the last progress of each move
  */
 export async function waitForMoves(

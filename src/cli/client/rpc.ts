@@ -8,7 +8,7 @@ import { option } from '../options/command-spec.ts'
 import { formatOf, parseFormat, printJson } from '../output/output.ts'
 import { type Printer, printerFor } from '../output/printer.ts'
 
-/** The option for the format of the output. Only the commands that have it in Serf get it. */
+/** The option `--format`, Serf's name for `-o`. A command has it only if Serf's command has it, too. */
 export const FORMAT_OPTION = option(
   '--format <FORMAT>',
   "the same as -o; Serf's name for it",
@@ -34,8 +34,8 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
 }
 
 /**
- * Runs the work of a command that Serf has, too.
- * @param work prints the text, and returns the document for `-o json`
+ * Runs a command that Serf has, too: connects to the agent's RPC, and calls `work`.
+ * @param work prints the text output, and returns the object to print with `-o json`
  */
 export async function runOverRpc(
   options: RpcOptions,

@@ -11,22 +11,26 @@ import { isAgentStarting } from './agent-state.ts'
 
 type ScaleState = ScaleList['scale'][number]
 
-/** `overruled`: somebody has given another command. */
+/** How the wait for replicas has ended. `overruled`: somebody has set another number meanwhile. */
 export type ScaleEnd = 'done' | 'blocked' | 'overruled' | 'timed-out' | 'interrupted'
 
 export interface ScaleGoal {
   readonly name: string
-  /** Undefined: the desired replicas, however many they are. */
+  /** The number of replicas to wait for. Undefined: as many as the ring desires at the moment. */
   readonly number?: number | undefined
 }
 
 const POLL_MS = 500
-/** A host may be without capacity for a moment, while one of its replicas stops. */
+/**
+ * The wait ends as `blocked` when no host has had capacity for this long. A shorter lack of capacity is
+ * normal while a replica stops.
+ */
 const BLOCKED_MS = 3_000
 
 /**
- * Prints the progress until the number serves. The hosts do the work, so the local agent can restart meanwhile.
- * @returns `state`: the last one that the agent has told
+ * Prints the progress until the desired number of replicas is serving. The hosts start and stop the
+ * replicas themselves, so the local agent can restart meanwhile.
+ * @returns `end`: why the wait has ended. `state`: the last state that the agent has reported
  */
 export async function waitForNumber(
   socket: string,
@@ -60,7 +64,10 @@ function progressText({ serving, starting, desired }: ScaleState): string {
   return `${serving} of ${desired} serving${starting > 0 ? `, ${starting} starting` : ''}`
 }
 
-/** Returns undefined while the agent is away, or does not know the ring yet. */
+/**
+ * Asks for the replicas of a service. Returns undefined while the agent is unreachable, is starting, or
+ * does not know the service yet.
+ */
 async function stateOf(
   socket: string,
   service: string,

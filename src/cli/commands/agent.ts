@@ -92,8 +92,7 @@ All settings, with their environment variables: docs/configuration.md`,
 
 /**
  * Runs an agent in the foreground until it is stopped.
- * @param output given only by Muster's own command `serf agent`, to print the same texts as
- * Serf
+ * @param output makes the agent print the same texts as Serf. Only `muster serf agent` passes it
  * @returns the exit status
  */
 export async function runAgent(

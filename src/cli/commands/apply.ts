@@ -25,7 +25,7 @@ export const command: CommandSpec = {
   run: runApply,
 }
 
-/** The settings that can give a pool another list of servers. */
+/** Matches the paths of the settings that can change where a pool gets its list of servers. */
 const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
 
 interface ApplyOptions extends ChangeOptions {
@@ -60,7 +60,10 @@ export async function runApply(options: ApplyOptions): Promise<void> {
   if (isAboutNames && !hasCertificates) process.exitCode = EXIT.failed
 }
 
-/** A pool keeps its last servers while its new list cannot be used. Then the change is not in force yet. */
+/**
+ * Prints the alerts about server lists that a provider cannot read or has refused. Such a pool keeps its
+ * previous servers, so the applied change is not in force yet.
+ */
 async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   const { alerts = [] } = await apiRequest(socketOf(options), 'GET /v1/status')
   for (const { code, sentence } of alerts) {
@@ -70,7 +73,10 @@ async function reportUnusableLists(options: ApplyOptions): Promise<void> {
   }
 }
 
-/** Runs the command `release` of the services that the plan replaces. @returns false if one fails */
+/**
+ * Runs the `release` command of each service that the plan replaces.
+ * @returns false if one of these commands fails
+ */
 async function runReleases(options: ApplyOptions): Promise<boolean> {
   const socket = socketOf(options)
   const { id, refusal, releases = [] } = await apiRequest(socket, 'GET /v1/plan')

@@ -29,7 +29,10 @@ export interface DashboardOptions extends ApiOptions {
   readonly revoke?: string
 }
 
-/** A user who is not root cannot open a port below 1024 for a tunnel. */
+/**
+ * The local port of the suggested SSH tunnel if the dashboard's port is below 1024. Only root can listen
+ * on such a port.
+ */
 const TUNNEL_PORT = 7375
 
 async function runDashboard(options: DashboardOptions): Promise<void> {

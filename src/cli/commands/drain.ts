@@ -46,7 +46,7 @@ export interface DrainOptions extends ApiOptions {
   readonly wait: boolean
 }
 
-/** The setting `stop.drain` of services has the same default. */
+/** The default of `--timeout`. It equals the default of a service's `stop.drain`. */
 const TIMEOUT_DEFAULT = '30s'
 
 /** Drains a server, undoes its drain, or lists the drains. */
@@ -118,7 +118,7 @@ async function drain(options: DrainOptions, server: string, params: ReasonOption
   if (options.wait) process.exitCode ??= drainExitCode(outcome.drain) // Ctrl-C may have set it
 }
 
-/** @throws NotFoundError if only the balancer's template lists the server */
+/** @throws NotFoundError if the server is hard-coded in HAProxy's template, so Muster cannot drain it */
 async function assertNotStatic(options: DrainOptions, server: string): Promise<void> {
   const { balancer } = await apiRequest(socketOf(options), 'GET /v1/status')
   const names = balancer?.pools.flatMap(({ name: pool, staticServers = [] }) =>

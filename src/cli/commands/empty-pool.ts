@@ -4,7 +4,7 @@ import { printable } from '../output/table.ts'
 import { alertsIn } from './doctor.ts'
 
 /**
- * Says after a failed restart that users are affected, if one of the service's pools has no server left.
+ * Warns that users are affected if a pool of the service has no server left after a failed restart.
  * @param failed the host and the service whose restart has failed
  */
 export async function warnIfPoolIsEmpty(

@@ -114,13 +114,20 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   printMessage(await nextSteps(imported, config, commands))
 }
 
-/** Keeps a link such as `current` in a relative path, because a deploy points it elsewhere. `..` leaves the link's target. */
+/**
+ * Makes a relative path absolute without resolving symlinks in the working directory, because a deploy
+ * points a link such as `current` elsewhere. A path with `..` stays as it is, because `..` starts from
+ * the link's target.
+ */
 function withShellLinks(path: string): string {
   const directory = shellDirectory()
   return directory === process.cwd() || path.split('/').includes('..') ? path : resolve(directory, path)
 }
 
-/** Names the files of which no service can join the pool of `--pool`. */
+/**
+ * Returns a notice for each imported file whose services all lack a port. These services cannot join the
+ * pool that `--pool` names.
+ */
 function withoutPool(
   paths: readonly string[],
   imported: readonly Imported[],
@@ -143,10 +150,11 @@ function account(differences: readonly ImportDifference[], { acceptDifferences }
 }
 
 /**
- * Two HAProxy processes can listen on the same ports. So a second one starts where the agent will find
- * it, and then the first one ends gently. No request is lost.
- * @param first the file with which the second one starts
- * @returns the commands for this
+ * Prepares the switch from the system's HAProxy to Muster's, without losing a request. Two HAProxy
+ * processes can listen on the same ports. So a new HAProxy starts where the agent will find it, and then
+ * the old HAProxy stops gracefully.
+ * @param first the content of the configuration file with which the new HAProxy starts
+ * @returns the shell commands that the operator must run for the switch
  */
 export async function takeOverHaproxy(
   { state_dir, run_dir }: Pick<AgentConfig, 'state_dir' | 'run_dir'>,
@@ -198,7 +206,10 @@ function newFiles(
   return { [path]: yaml, [templatePath]: template }
 }
 
-/** Reads the new files as the agent will. @throws ImportError, after it has printed the differences */
+/**
+ * Loads the new files as the agent will load them.
+ * @throws ImportError if they are invalid. The differences from the imported files are printed first
+ */
 function loadNewConfig(
   files: Files,
   path: string,
@@ -224,7 +235,11 @@ async function haproxyFilesOf(config: AgentConfig, files: Files) {
   return await haproxy.filesOf(balancerConfigOf(config, { settings, template }, '127.0.0.1'))
 }
 
-/** Lets HAProxy check the new file, with a member in each pool. @param path of the old file */
+/**
+ * Lets HAProxy check the new configuration, and returns its complaints.
+ * @param sample the new haproxy.cfg, rendered with an example member in each pool
+ * @param path the path of the imported haproxy.cfg
+ */
 async function checkWithHaproxy(
   { balancer }: AgentConfig,
   sample: string,
@@ -249,7 +264,7 @@ const TEMPLATE_HINT = `If a balancer already lists this host in its template, re
 So no request is lost while the old service stops.
 `
 
-/** A host alone has services, but no balancer finds them. */
+/** Returns advice for a host that has services, but joins no ring, so that no balancer finds them. */
 function joinHint(paths: readonly string[]): string {
   return `No balancer finds these services, because this host joins no other one. To join one, name a host that runs
 Muster, a file with the key that muster keys --list shows there, and the pool on the balancers:

@@ -89,7 +89,10 @@ export const command: CommandSpec = {
   run: runInit,
 }
 
-/** A new host listens to the ring for up to 12 s before it starts a replica. */
+/**
+ * How long `muster init` waits for the first replicas. A new host watches the ring for up to 12 s before
+ * it starts a replica.
+ */
 const FIRST_REPLICAS_MS = 20_000
 
 /** The options as they were typed. */
@@ -141,7 +144,10 @@ function reportDraft(typed: TypedOptions, notes: readonly string[]): void {
   process.exitCode = EXIT.failed
 }
 
-/** Asks a person only if no option says what this host does. */
+/**
+ * Parses the typed options, and adds the defaults. Asks questions on the terminal if no option says
+ * whether this host is a balancer or runs an application.
+ */
 async function completeOptions(typed: TypedOptions): Promise<InitOptions> {
   const scale = typed.scale === undefined ? undefined : parseScale(typed.scale)
   const port =
@@ -193,7 +199,11 @@ async function reportActive(): Promise<boolean> {
   return problems.length === 0
 }
 
-/** Other hosts may run all replicas, and this one may be unable to run the number alone. */
+/**
+ * Waits for the replicas of `web`, and prints their state. It is no failure if other hosts run all
+ * replicas, or if this host runs a replica but cannot reach the desired number alone.
+ * @returns false after a failure
+ */
 async function reportReplicas(): Promise<boolean> {
   const socket = socketOf({})
   const signal = interruptSignal()

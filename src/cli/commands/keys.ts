@@ -90,7 +90,7 @@ export const serfCommand: SerfCommand = async (args, console) => {
   })
 }
 
-/** An answer is one packet, and can be lost. */
+/** How often each step of a key rotation is tried. A member's answer is one packet, and can be lost. */
 const STEP_TRIES = 3
 
 type Operation = keyof typeof RESULT_TEXTS
@@ -121,9 +121,9 @@ async function runKeys(options: KeysOptions): Promise<void> {
 }
 
 /**
- * Gives all members a new key, and removes all others. After an error, the members still understand
- * each other, because each step begins only when all have done the one before.
- * @throws RefusedError if a member has failed, RpcKeyError
+ * Gives all members a new key, and removes all other keys. After an error, the members can still talk to
+ * each other, because a step begins only when all members have finished the previous step.
+ * @throws RefusedError if a member has the status `failed`. RpcKeyError if a step fails
  */
 async function rotate(client: RpcClient): Promise<KeySummary> {
   const members = await client.members()

@@ -56,9 +56,9 @@ async function leave(client: RpcClient, printer: Printer, extraMs?: number) {
 }
 
 /**
- * Asks the agent's HTTP API whether each pool has enough servers without this node. A real
- * Serf agent has no such API. So the check is skipped if no agent answers on `socket`, or if a
- * Muster agent with another name does.
+ * Asks the agent's HTTP API whether each pool has enough servers without this node. A real Serf agent
+ * has no such API. So the check is skipped if no agent answers on `socket`, or if the agent on `socket`
+ * is not the agent that `client` is connected to.
  * @throws RefusedError if a pool would have too few servers, or a shared address cannot move
  */
 async function checkLeave(

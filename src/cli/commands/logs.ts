@@ -53,9 +53,12 @@ export interface LogsOptions extends ApiOptions {
 const LINES_DEFAULT = 100
 const LINES_MAX = 10_000
 const SEARCH_LENGTH_MAX = 500
-/** A write for each line would double the time. */
+/** Lines are printed in batches of this size. One write for each line would take twice as long. */
 const LINES_PER_WRITE = 1_000
-/** With `--follow --everywhere`, a line waits so long for earlier lines of other hosts. */
+/**
+ * With `--follow --everywhere`, each line is held this long, so that earlier lines of other hosts can be
+ * printed first.
+ */
 const HOLD_MS = 200
 const NO_REQUESTS = 'no requests yet; `balancer.access_log: false` switches the access log off'
 const NO_ACCESS_LOG =
@@ -96,7 +99,10 @@ export async function runLogs(service: string | undefined, options: LogsOptions)
   await follower.end()
 }
 
-/** An empty text, as from a variable that is not set, would match all lines. */
+/**
+ * Checks the value of `--grep`. Refuses an empty text, which can come from an unset shell variable,
+ * because it would match all lines.
+ */
 function checkSearchText(text: string | undefined): string | undefined {
   if (text === undefined || (text !== '' && text.length <= SEARCH_LENGTH_MAX)) return text
   throw new UsageError(`--grep takes a text of 1 to ${SEARCH_LENGTH_MAX} characters`)
@@ -116,7 +122,8 @@ function formatFor(service: string | undefined, options: LogsOptions): (line: Ho
 }
 
 /**
- * @param count prints only the newest lines. Undefined: all
+ * Prints the lines that are already in the logs.
+ * @param count the number of newest lines to print. Undefined: all
  * @returns false if there are no lines
  */
 async function printOldLines(
@@ -137,8 +144,8 @@ async function printOldLines(
 }
 
 /**
- * Throws the error of the only host, or an error that all hosts have. If this host does not have
- * the service, the error names the hosts that have it.
+ * Throws if no host has delivered its log, or if an agent has refused the request. If the local host
+ * lacks the service, the error names the hosts that run it.
  */
 async function throwIfAllFailed(
   sources: readonly HostLogSource[],

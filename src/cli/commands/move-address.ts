@@ -45,7 +45,7 @@ interface MoveOptions extends ApiOptions {
   readonly reason?: string
 }
 
-/** The setting `balancer.failover.drain` has the same default. */
+/** The default of `--timeout`. It equals the default of `balancer.failover.drain`. */
 const TIMEOUT_DEFAULT = '60s'
 
 /** Moves the addresses, and waits for the connections of their former active balancers. */
@@ -122,7 +122,11 @@ async function chooseAddresses(
   throw new UsageError(`${node} holds none of ${known}; name one with --address, or name a balancer`)
 }
 
-/** @throws RefusedError unless the address has one active balancer, NotFoundError if `to` does not share it */
+/**
+ * Returns the name of the balancer that holds the address now.
+ * @throws RefusedError if no balancer holds it, or several do. NotFoundError if `to` is not among the
+ * balancers that share the address
+ */
 function activeOf({ ip, active, balancers }: AddressReport, to: string | undefined): string {
   const names = balancers.map(({ name }) => name)
   if (to !== undefined && !names.includes(to))

@@ -95,7 +95,7 @@ export const serfCommand: SerfCommand = async (args, console) => {
   })
 }
 
-/** After Ctrl-C, the exit status is 1. */
+/** Sends a query, and prints the answers. After Ctrl-C, the exit status is 1. */
 async function runQuery(options: QueryOptions, name: string, payload = ''): Promise<void> {
   const params = { name, payload: Buffer.from(payload), ...paramsFrom(options) }
   const signal = interruptSignal()

@@ -145,7 +145,10 @@ Troubleshooting tips:
 * If nodes are behind firewalls or iptables, check that Serf traffic is permitted (UDP and TCP)
 * Verify networking equipment is functional`
 
-/** Serf compares only the numbers. So it reports success if one ack is missing and another one is too many. */
+/**
+ * Prints the result as Serf does. Serf compares only the number of acks with the number of alive
+ * members. So it reports success if one ack is missing and another ack is unexpected.
+ */
 function printSerfResult(
   console: Console,
   { alive, missing, surplus, doubled }: Reachability,

@@ -8,11 +8,12 @@ import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
 
 /**
- * Runs a service's command `release`, and prints its output. If it fails, sets the exit status.
- * @param interrupt aborted by Ctrl-C. That stops the command
- * @param from `files`: with the configuration that `apply` would put in force
+ * Runs a service's `release` command, and prints its output. If it fails, sets the exit status.
+ * @param interrupt aborted by Ctrl-C, which stops the command
+ * @param from which configuration has the command: the one in force, or the files that `muster apply`
+ * would load
  * @returns true if the service may be replaced
- * @throws the API's error if the command does not begin
+ * @throws the API's error if the command does not start
  */
 export async function releaseAndReport(
   { socket, service, node }: { socket: string; service: string; node?: string | undefined },
@@ -40,7 +41,7 @@ export async function releaseAndReport(
   return false
 }
 
-/** Says that a restart or an apply has not run the command `release`. */
+/** Prints that `muster restart` or `muster apply` has skipped the service's `release` command. */
 export function printReleaseLeftOut(service: string): void {
   printMessage(`the release of ${printable(service)} was left out. To run it first, add --release`)
 }

@@ -20,8 +20,10 @@ import { printable } from '../output/table.ts'
 import { warnIfPoolIsEmpty } from './empty-pool.ts'
 
 /**
- * Asks the agent to restart a service on all hosts, and follows that deploy. If one runs already, follows that
- * one first: it may have begun before the files were changed. A deploy goes on if this command is killed or loses its terminal.
+ * Asks the agent to restart a service on all hosts, and prints the progress of that deploy. If another
+ * deploy of the service is running, waits for it and then starts a new deploy, because the running
+ * deploy may have begun before the files were changed. A deploy goes on if this command is killed or
+ * loses its terminal.
  */
 export async function restartEverywhere(
   options: ApiOptions & { readonly release?: boolean },
@@ -56,7 +58,8 @@ export async function restartEverywhere(
 }
 
 /**
- * Stops the deploys of a service. One balancer is enough, because the deploy tells the others.
+ * Stops the deploys of a service. It is enough to reach one balancer, because the deploy passes the stop
+ * on to the other balancers.
  * @throws NotFoundError if no deploy runs, or the error of a balancer that cannot be asked
  */
 export async function stopDeploy(socket: string, service: string): Promise<void> {
@@ -74,7 +77,10 @@ export async function stopDeploy(socket: string, service: string): Promise<void>
   })
 }
 
-/** Follows the deploys of others until its own can begin. Gives up if one of those fails or is stopped. */
+/**
+ * Starts a deploy and follows it. First waits for deploys of the service that are already running. If
+ * such a deploy fails or is stopped, returns it and starts no new deploy.
+ */
 async function deployInTurn(
   socket: string,
   request: RequestOf<'POST /v1/deploy'>,
@@ -113,7 +119,7 @@ async function beginDeploy(
   }
 }
 
-/** True if the agent that runs the deploy has ended, or does not tell any more. */
+/** True if the agent that runs the deploy has ended, or no longer answers. */
 function hasLostItsAgent({ end }: DeployReport): boolean {
   return end === undefined || end === 'agent-stopped' || end === 'agent-killed'
 }

@@ -39,7 +39,10 @@ interface ScaleOptions extends ApiOptions {
   readonly wait: boolean
 }
 
-/** A start may take 60 s, and the command of a pool may need more. */
+/**
+ * The default of `--timeout`. A replica may take 60 s to start, and a pool's `scale.command` may take
+ * longer.
+ */
 const TIMEOUT_DEFAULT = '2m'
 
 const EXIT_CODES: Readonly<Record<ScaleEnd, number>> = {

@@ -1,6 +1,7 @@
 /**
- * `muster serf`: Serf's command line, with Go's rules for flags and Serf's output byte for byte. A command
- * that Muster has, too, exports both forms from its file, `command` and `serfCommand`.
+ * `muster serf`: Serf's command line, with Go's rules for flags and Serf's output byte for byte. If
+ * Muster has a command of the same name, one file exports both: `command` for Muster, and `serfCommand`
+ * for Serf.
  */
 import { systemClock } from '../../base/tools/index.ts'
 import { exitOnOutputError } from '../output/output.ts'
@@ -47,7 +48,7 @@ export async function runSerf(args: readonly string[], console: Console): Promis
   return 1
 }
 
-/** Gives Serf's commands the streams, the environment and the signals of this process. */
+/** Returns the `Console` for Serf's commands: the streams, environment and signals of this process. */
 export function processConsole(): Console {
   exitOnOutputError()
   return {

@@ -43,7 +43,7 @@ async function runStatus(options: ApiOptions): Promise<void> {
   if (status.balancer === undefined) await printOwnDrains(socket, status.node)
 }
 
-/** Returns undefined if the balancers share no address, or do not tell it. */
+/** Asks the balancers for their shared addresses. Returns undefined if there are none, or no answer. */
 async function askForAddresses(socket: string): Promise<AgentStatus['addresses']> {
   const signal = AbortSignal.timeout(ADDRESSES_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/addresses', {}, signal).catch(() => undefined)

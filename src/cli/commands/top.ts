@@ -22,7 +22,9 @@ export const command: CommandSpec = {
 }
 
 const POLL_MS = 1_000
-/** A frozen agent must not leave old metrics on the screen for long. */
+/**
+ * The timeout for the agent's answer, so that a frozen agent does not leave old metrics on the screen.
+ */
 const ANSWER_MS_MAX = 3_000
 const UNLIMITED: Size = { columns: Number.POSITIVE_INFINITY, rows: Number.POSITIVE_INFINITY }
 
@@ -90,8 +92,8 @@ function takeTerminal(onResize: () => void, onQuit: () => void): Disposable {
 }
 
 /**
- * Asks this agent, or else one balancer after the other.
- * @param preferred the balancer that has answered last
+ * Fetches the report from the local agent. If this host is no balancer, tries the balancers in turn.
+ * @param preferred the balancer to try first, because it sent the last report
  */
 async function askForReport(socket: string, preferred?: string, quit?: AbortSignal): Promise<Screen> {
   const ask = async <T>(send: (signal: AbortSignal) => Promise<T>) => {

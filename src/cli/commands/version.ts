@@ -15,7 +15,7 @@ export const command: CommandSpec = {
   },
 }
 
-/** Prints the version of the recorded Serf, because tools compare it. */
+/** Prints the same version text as Serf 0.9.4, not Muster's version, because tools compare it. */
 export const serfCommand: SerfCommand = async (_args, console) => {
   console.out(VERSION_TEXT)
   return 0

@@ -6,9 +6,9 @@ import { parseStructure } from '../../balancer/haproxy/index.ts'
 import { systemctl } from './systemd.ts'
 
 /**
- * Stops and disables the `haproxy.service` of the package, which runs without a frontend until
- * somebody writes one. Does nothing if it may serve something.
- * @returns true if it was stopped
+ * Stops and disables `haproxy.service` if it is idle. The HAProxy package starts that unit without any
+ * frontend. Does nothing if that HAProxy might serve traffic.
+ * @returns true if the unit was stopped
  */
 export async function stopIdleHaproxy(): Promise<boolean> {
   const [, pid = '0'] = (await systemctl('show', 'haproxy', '--property=MainPID')).split('=')

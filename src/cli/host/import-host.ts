@@ -32,7 +32,11 @@ export const thisHost: ImportHost = {
   },
 }
 
-/** Reads a file that the operator has named. An instance of a unit has the text of its template. @throws ImportError */
+/**
+ * Reads a file that the operator has named. For an instance of a systemd unit, such as `app@1.service`,
+ * falls back to the template `app@.service`.
+ * @throws ImportError
+ */
 export function sourceFile(path: string): SourceFile {
   const text = thisHost.readFile(path) ?? thisHost.readFile(templateOf(path))
   if (text === undefined) throw new ImportError(`cannot read ${path}: there is no such file`)
@@ -50,13 +54,19 @@ function writersOf(path: string): (string | undefined)[] {
   return [...new Set(writers)]
 }
 
-/** In a user's directory, a file can be a link to root's secrets. So root reads it with that user's rights. */
+/**
+ * Reads a text file. If another user can change the path, root reads it with that user's rights, because
+ * the file could be a symlink to root's secrets.
+ */
 function readText(path: string): string {
   const isForeign = isRoot() && realpathSync(path) !== '/dev/null' && foreignEntriesOf(path).length > 0
   return isForeign ? systemWorld.readEnvFile(path, undefined) : readFileSync(path, 'utf8')
 }
 
-/** A file that exists, but cannot be read, must not pass as missing. */
+/**
+ * Calls `read`, and returns undefined if the path does not exist. Any other error is thrown, so that an
+ * unreadable file is not taken for a missing file.
+ */
 function unlessMissing<T>(path: string, read: () => T): T | undefined {
   try {
     return read()

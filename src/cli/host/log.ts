@@ -13,8 +13,9 @@ export interface ProcessLog extends Log {
   /** Sets the level of this log and all its children. */
   setLevel(level: Level): void
   /**
-   * Reports the printed lines to one listener, without the copies of services' output. The first
-   * listener also gets the first lines of the process.
+   * Calls the listener for each printed line of the agent's own log, but not for the copied output of
+   * services. There is only one listener at a time. The first listener also gets the first lines that
+   * were logged before it was set.
    * @returns a function that removes the listener
    */
   readonly onOwnLine: (listener: (line: Required<LogLine>) => void) => () => void
@@ -22,7 +23,10 @@ export interface ProcessLog extends Log {
 
 /** Maps pino's levels to the severities of RFC 5424. */
 const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 7, 30: 6, 40: 4, 50: 3, 60: 2 }
-/** Matches a copied line of a service. The agent's own lines about a service name their component. */
+/**
+ * Matches a log record that is a copy of a service's output. The agent's own records about a service do
+ * not match, because they also have a field for the component.
+ */
 const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
 
@@ -74,7 +78,7 @@ function ownLineOf(json: string): Required<LogLine> {
   return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: contentText(content) }
 }
 
-/** Serf keeps the same number of lines for `serf monitor`. */
+/** The number of log lines that are kept for `muster monitor`. Serf keeps the same number. */
 const LINES_KEPT = 512
 const CHARS_KEPT = 1024 * 1024
 
@@ -131,7 +135,7 @@ export function messageText(json: string): string {
   return contentText(content)
 }
 
-/** The field `room` names the component that logged the record. */
+/** Formats a record as `component: message key=value`. The record's field `room` is the component. */
 function contentText({ msg, room: component, service, ...fields }: Record<string, unknown>): string {
   const source = service === undefined ? String(component ?? 'agent') : `service ${String(service)}`
   const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${fieldText(value)}`)
@@ -143,7 +147,10 @@ function fieldText(value: unknown): string {
   return JSON.stringify(value) ?? 'undefined'
 }
 
-/** A service's output must not fake log lines, move the cursor or reverse the text. */
+/**
+ * Escapes control characters, so that a service's output cannot fake log lines, move the cursor or
+ * reverse the text.
+ */
 function escapeControlCharacters(text: string): string {
   return text.replace(CONTROL_CHARACTERS, char => {
     if (char === '\t') return ' '

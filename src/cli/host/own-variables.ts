@@ -1,10 +1,13 @@
-/** These variables only say where the agent is. A handler needs them to run `muster`. */
+/**
+ * The `MUSTER_` variables that child processes still inherit. They hold only paths, which an event
+ * handler needs to run `muster`.
+ */
 const INHERITED = ['MUSTER_API_SOCKET', 'MUSTER_RUN_DIR', 'MUSTER_CONFIG_FILE']
 
 /**
- * Removes Muster's settings from the variables of this process, because some are keys. So no program that
- * the agent starts inherits one: no service, handler or hook.
- * @returns all variables as they were
+ * Removes Muster's settings from the environment of this process, because some of them are secret keys.
+ * So no service, handler or hook inherits them.
+ * @returns a copy of the environment from before the removal
  */
 export function takeOwnVariables(): NodeJS.ProcessEnv {
   const all = { ...process.env }

@@ -4,10 +4,11 @@ import { promisify } from 'node:util'
 import { type Log, messageOf } from '../../base/tools/index.ts'
 
 /**
- * Prepares the message to the service manager that the agent is up. Must be called before any service starts:
- * a service that inherits NOTIFY_SOCKET would speak for the agent. HAProxy does so, for example.
- * @param fd the `notification-fd` of s6. Node passes no descriptor up to 15 on to other programs
- * @returns a function that sends the message, and never rejects
+ * Prepares the notification that tells the service manager that the agent is up. Must be called before
+ * any service starts, because it removes NOTIFY_SOCKET from the environment. A service that inherits
+ * this variable, such as HAProxy, would notify systemd in the agent's name.
+ * @param fd the `notification-fd` of s6. Child processes of Node do not inherit descriptors up to 15
+ * @returns a function that sends the notification, and never rejects
  */
 export function prepareReadyNotification(fd: number | undefined, log: Log): () => Promise<void> {
   const env = { ...process.env }

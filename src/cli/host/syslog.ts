@@ -8,10 +8,13 @@ import { messageText } from './log.ts'
  */
 const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 6, 30: 5, 40: 4, 50: 3, 60: 3 }
 const NOTICE = 5
-/** Serf's tag, so that existing rules on syslog servers still match. */
+/** The syslog tag. It is the same as Serf's, so that existing rules on syslog servers still match. */
 const TAG = 'serf'
 
-/** Copies the agent's own log to the host's syslog. That log has no file, so its lines wait in memory. */
+/**
+ * Copies the agent's own log to the host's syslog. The agent's log has no file, so lines are buffered in
+ * memory until they are sent.
+ */
 export class Syslog {
   /** Called only for the first failure. */
   onFailure: (reason: string) => void = () => undefined
@@ -31,7 +34,7 @@ export class Syslog {
     this.#scope.run(stop => copyLog(copy, clock, stop))
   }
 
-  /** Takes a record of the log. Never throws. */
+  /** Queues a log record for syslog. Never throws. */
   write(level: number, record: string): void {
     const severity = SEVERITIES[level] ?? NOTICE
     const line = { atMs: this.#clock.wallMs(), text: messageText(record), severity }

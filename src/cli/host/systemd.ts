@@ -36,7 +36,7 @@ export async function startUnit(): Promise<boolean> {
   return true
 }
 
-/** Returns the output. Empty after an error, for example without systemd. */
+/** Runs `systemctl`, and returns its output. Returns '' after an error, for example without systemd. */
 export async function systemctl(...args: string[]): Promise<string> {
   const running = promisify(execFile)('systemctl', args, { timeout: TIMEOUT_MS })
   return await running.then(
@@ -49,7 +49,7 @@ function ownUnit(): string | undefined {
   return unitIn(readFileSync('/proc/self/cgroup', 'utf8'))
 }
 
-/** Returns for example `muster.service`. */
+/** Finds the systemd unit, such as `muster.service`, in the text of `/proc/self/cgroup`. */
 export function unitIn(cgroups: string): string | undefined {
   return /\/([^/\n]+\.service)$/m.exec(cgroups)?.[1]
 }

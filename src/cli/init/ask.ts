@@ -18,7 +18,7 @@ const BALANCER_KEY =
 
 /**
  * Asks what this host does, what it runs, and which host it joins.
- * @param given if it has a host to join, no question is asked about that
+ * @param given the options from the command line. With `--join`, the question about the host is skipped
  * @throws UnansweredError if the input ends, for example after Ctrl-C
  */
 export async function askQuestions(

@@ -23,11 +23,12 @@ export class InitRefusedError extends MusterError {
 }
 
 export const CONFIG_FILE = '/etc/muster/muster.yaml'
-/** Has the configuration until a person has completed it. No agent reads this file. */
+/** The file for an incomplete configuration, which a person must finish. No agent reads this file. */
 export const DRAFT_FILE = `${CONFIG_FILE}.draft`
 
 /**
- * @param force allows a configuration, but no agent
+ * Checks that this host has neither a configuration nor a running agent.
+ * @param force true accepts an existing configuration. A running agent is still refused
  * @throws InitRefusedError if this host was set up before
  */
 export async function assertIsNewHost(force: boolean, root = '/'): Promise<void> {
@@ -40,8 +41,9 @@ export async function assertIsNewHost(force: boolean, root = '/'): Promise<void>
 }
 
 /**
- * Writes `muster.yaml`. Writes only a draft if visitors would miss a setting that was not copied.
- * @param root the directory with the host's files. Only tests have another one than `/`
+ * Writes `muster.yaml`. Writes `DRAFT_FILE` instead if a setting that affects visitors could not be
+ * copied from the other balancer.
+ * @param root the root of the file system. It is `/`, except in tests
  * @throws InitRefusedError, or ConfigError if a value is invalid. Then nothing was written
  */
 export async function configureHost(

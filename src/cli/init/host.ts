@@ -25,7 +25,7 @@ export interface InitHostFacts {
   readonly hasOwnHaproxyConfig: boolean
   readonly app: AppFacts | undefined
   readonly ring: JoinFacts | undefined
-  /** Undefined if this host is no further balancer, or copies no settings. */
+  /** The result of asking an existing balancer for its settings. Undefined if this host copies none. */
   readonly model?: ModelFacts | undefined
 }
 
@@ -42,7 +42,10 @@ export interface AppFacts {
   readonly user: string
   readonly program: string
   readonly problem: 'no-directory' | 'no-user' | 'closed-directory' | 'no-program' | undefined
-  /** Defined if the caller's shell finds another program than the service will, as with nvm. */
+  /**
+   * The two paths of the program, if the user's shell finds it in another place than the service will.
+   * This happens with nvm, for example.
+   */
   readonly paths?: { readonly own: string; readonly service: string }
 }
 
@@ -50,7 +53,10 @@ const HAPROXY_CONFIG = '/etc/haproxy/haproxy.cfg'
 
 const run = promisify(execFile)
 
-/** @param root the directory with the host's files. Only tests have another one than `/` */
+/**
+ * Collects the facts about this host that `muster init` needs.
+ * @param root the root of the file system. It is `/`, except in tests
+ */
 export async function observeHost(options: InitOptions, root = '/'): Promise<InitHostFacts> {
   const programDirectories = `${process.env['PATH']}:/usr/sbin`.split(':')
   const ips = await ownIps(options.join[0])
@@ -70,12 +76,12 @@ export async function observeHost(options: InitOptions, root = '/'): Promise<Ini
 
 /** Interfaces of container engines and virtual machines. Other hosts do not reach them. */
 const INNER_INTERFACE = /^(docker|br-|veth|virbr|lxc|cni|podman)/
-/** An address for documentation, so the route to it is the default route (RFC 5737). */
+/** An address that is reserved for documentation (RFC 5737). It is used to find the default route. */
 const ANYWHERE = '192.0.2.1'
 
 /**
- * Sorts the address first that leads to the host to join. Without such a host, private addresses
- * are first, because the internet cannot reach them.
+ * Returns this host's IP addresses, the best first. The best is the source address of the route to
+ * `peer`. Without a `peer`, private addresses come first, because the internet cannot reach them.
  */
 export async function ownIps(peer?: string): Promise<string[]> {
   const peerHost = peer === undefined ? undefined : parseHostPort(peer, 0)?.host
@@ -97,7 +103,7 @@ function interfacesByIp(): Map<string, string> {
   return new Map(firsts)
 }
 
-/** Returns this host's address for packets to another host. Sends nothing. */
+/** Returns the source address that the kernel would use for packets to `host`. Sends nothing. */
 function sourceIp(host: string): Promise<string | undefined> {
   return new Promise(resolve => {
     const socket = createSocket(isIPv6(host) ? 'udp6' : 'udp4')
@@ -121,7 +127,7 @@ function observePorts(root: string): Map<number, PortHolder> {
   return ports
 }
 
-/** Compares the file with the checksum that dpkg has stored. Other systems have none. */
+/** True if haproxy.cfg differs from the checksum that dpkg has stored. False on systems without dpkg. */
 async function isHaproxyConfigChanged(root: string): Promise<boolean> {
   const database = join(root, 'var/lib/dpkg')
   const query = ['--admindir', database, '-W', '-f', '${Conffiles}', 'haproxy']
@@ -152,7 +158,7 @@ const TRY_PROBLEMS = new Map<unknown, AppFacts['problem']>([
 const TRY_PROGRAM =
   'cd "$1" || exit 3; case $2 in */*) test -x "$2";; *) command -v "$2";; esac || exit 4'
 
-/** Tries the directory and the program as the user that will run the application. */
+/** Checks that the application's user can enter its directory and find its program. */
 async function observeApp({ run: command, dir, user }: InitOptions): Promise<AppFacts | undefined> {
   if (command === undefined) return undefined
   // A line such as `A=1 node app.js` or `cd x && node app.js` is left to the shell.
@@ -190,7 +196,10 @@ async function findAccount(nameOrUid: string) {
   return name === '' ? undefined : { name, uid, gid }
 }
 
-/** Returns the present directory as the shell names it. A deploy may point a link such as `current` elsewhere. */
+/**
+ * Returns the working directory as the shell shows it, without resolving symlinks. A later deploy may
+ * point a link such as `current` elsewhere.
+ */
 export function shellDirectory(): string {
   const named = process.env['PWD'] ?? ''
   return isAbsolute(named) && existsSync(named) && realpathSync(named) === process.cwd()

@@ -1,4 +1,4 @@
-/** Asks a balancer of the ring for its settings. It is the model for a further balancer. */
+/** Asks an existing balancer (the "model") for its settings, so that a new balancer can copy them. */
 import { toRawRequest } from '../../cluster/api/index.ts'
 import { askPeer } from '../../cluster/api/server.ts'
 import { formatAddress, messageOf, parseHostPort } from '../../base/tools/index.ts'
@@ -17,12 +17,17 @@ type ModelProblem = { readonly balancer: string } & (
   | { readonly code: 'model-silent'; readonly address: string; readonly detail: string }
 )
 
-/** A silent one takes 9 s, and any member can claim the role of a balancer. */
+/**
+ * The most balancers that are asked. Each balancer that does not answer costs 9 s, and any member can
+ * claim to be a balancer.
+ */
 const BALANCERS_ASKED_MAX = 4
 
 /**
- * Prefers a balancer that `--join` names. Tries the next one if it fails.
- * @returns the first failure if all fail. Undefined if there is nobody to ask, or no key for it
+ * Asks the balancers for their settings, in turn, until one answers. Balancers that `--join` names are
+ * asked first.
+ * @returns the settings, or the first failure if all balancers fail. Undefined if no balancer was asked,
+ * for example without a balancer key
  */
 export async function askForSettings(
   { balancer, balancerKey, ownSettings, join }: InitOptions,

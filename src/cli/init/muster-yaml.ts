@@ -4,7 +4,7 @@ import { type Copy, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 import { inline, scalar } from './yaml-values.ts'
 
-/** Writes the configuration for a person to read and to change. */
+/** Returns the text of `muster.yaml`, with comments for the person who will edit it. */
 export function musterYaml(setup: Setup): string {
   const sections = [
     '# What Muster does on this host. After a change: muster plan, then muster apply',
@@ -64,7 +64,10 @@ function optionalLines({ envFile, release }: Setup): string {
   return `${envFile.length === 0 ? '' : files}${release === undefined ? '' : command}`
 }
 
-/** On a host without a balancer, the readiness check must fail, and say why. */
+/**
+ * Returns the line `ip:` for an application that listens only on loopback, if this host is a balancer.
+ * Other hosts get no such line, so that the readiness check fails and explains the problem.
+ */
 function loopbackLine({ balancer }: Setup, run: string): string {
   const { ip = '' } = listenerIn(run.replaceAll(/\$\{?PORT\}?/g, '3000')) ?? {}
   if (!balancer || !isLoopback(ip)) return ''
@@ -106,7 +109,9 @@ ${domain.length === 0 ? '' : tls}  pools:
 `
 }
 
-/** Writes the settings of another balancer. Those that are not copied become comments in their places. */
+/**
+ * Formats the settings of another balancer as YAML. Settings that must not be copied are commented out.
+ */
 function copiedSections({ balancer, settings, leftOut }: Copy): string {
   const comment = (line: string) => (/^ *#/.test(line) ? line : line.replace(/^ */, '$&#'))
   const linesOf = (map: object, prefix: string): string[] =>

@@ -3,8 +3,9 @@ import { DEFAULTS, defaultPort, GOSSIP_PORT } from './options.ts'
 import type { Setup } from './plan.ts'
 
 /**
- * Returns the command for the next host: a balancer if the ring has none, else the same application.
- * @param sudo `sudo ` or nothing
+ * Returns the `muster init` command for the next host. It sets up a balancer if the ring has none, and
+ * otherwise the same application as on this host.
+ * @param sudo the prefix of the command: `sudo ` or an empty text
  */
 export function nextCommand(setup: Setup, sudo = ''): string {
   const { run, dir, port, pool, ready, scale, hasBalancer } = setup
@@ -24,7 +25,7 @@ export function nextCommand(setup: Setup, sudo = ''): string {
   return joinCommand(setup, [setup.key], words, sudo)
 }
 
-/** Returns the command for one more balancer like this one. It has the balancer key, too. */
+/** Returns the `muster init` command for one more balancer. The command contains the balancer key. */
 export function balancerCommand(setup: Setup, sudo = ''): string {
   const { key, balancerKey, domain, listen } = setup
   const words = ['--balancer', ...domain.flatMap(name => ['--domain', name])]
@@ -41,8 +42,9 @@ function poolOptions({ pool, protocol }: Setup): string[] {
 }
 
 /**
- * The command joins two hosts if there are two, so that it finds the ring while one of them is down. The
- * keys come from the shell's own `echo`, so `ps` does not show them.
+ * Builds a `muster init --join …` command line. It names two hosts if two are known, so that it finds
+ * the ring while one host is down. The keys are piped from the shell's built-in `echo`, so `ps` does not
+ * show them.
  */
 function joinCommand(
   { bind, gossipPort, join }: Setup,
@@ -57,7 +59,7 @@ function joinCommand(
   return `${input && `echo ${input} | `}${sudo}${[...words, ...options].map(quote).join(' ')}`
 }
 
-/** Removes the port of gossip, which is the default. */
+/** Removes the port from an address if it is the default gossip port. */
 function withoutPort(peer: string): string {
   return peer.endsWith(`:${GOSSIP_PORT}`) ? peer.slice(0, -`:${GOSSIP_PORT}`.length) : peer
 }

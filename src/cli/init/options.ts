@@ -2,7 +2,7 @@ import { REPLICAS_MAX } from '../../base/tools/index.ts'
 import type { LeftOutSetting, SharedSettings } from '../../config/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 
-/** The port of gossip, unless another program has it. */
+/** The default gossip port. `muster init` chooses another port if this one is in use. */
 export const GOSSIP_PORT = 7946
 
 /** The options of `muster init`. Some are answers to its questions. */
@@ -27,15 +27,15 @@ export interface InitOptions {
   readonly envFile: readonly string[]
   /** The command that runs once before each deploy, such as a migration. */
   readonly release?: string | undefined
-  /** `auto`: the application listens on the port in its variable PORT. */
+  /** The application's port. With `auto`, Muster chooses it, and passes it in the variable PORT. */
   readonly port: number | 'auto'
   /** The number of the application's replicas in the whole ring. */
   readonly scale?: { readonly min: number; readonly max: number } | undefined
-  /** The pool of the balancers that gets the application's host as a server. */
+  /** The pool in which the application becomes a server. */
   readonly pool: string
   /** The path of a page that answers 200 when the application works. `tcp`: an open port is enough. */
   readonly ready: string
-  /** The `Host` header for that page. */
+  /** The `Host` header of the request for the `ready` page. */
   readonly readyHost?: string | undefined
   /** The time that the application needs to start, such as `90s`. */
   readonly readyTimeout?: string | undefined
@@ -88,7 +88,9 @@ export function parseScale(text: string): NonNullable<InitOptions['scale']> {
   return { min: Number(min), max: Number(max) }
 }
 
-/** Several replicas on one host need a port each. */
+/**
+ * Returns the default of `--port`. With `--scale` it is `auto`, because each replica needs its own port.
+ */
 export function defaultPort({ scale }: Pick<InitOptions, 'scale'>): InitOptions['port'] {
   return scale === undefined ? DEFAULTS.port : 'auto'
 }

@@ -6,21 +6,25 @@ import type { Note, InitProblem } from './sentences.ts'
 
 /** The decision of `muster init`, before it writes anything. */
 export interface InitPlan {
-  /** If there are any, nothing is written. */
+  /** The reasons to refuse the setup. If there are any, nothing is written. */
   readonly problems: readonly InitProblem[]
   readonly notes: readonly Note[]
   readonly setup: Setup
 }
 
-/** The options, completed with what was found and chosen. */
+/**
+ * The options of `muster init`, completed with the values that were detected or generated on this host.
+ */
 export interface Setup extends InitOptions {
   readonly bind: string
   /** The network interface of `bind`. The agent follows its address. Undefined: `bind` is fixed. */
   readonly interface?: string | undefined
   readonly gossipPort: number
-  /** True if the ring has a balancer. This host may be it. */
+  /** True if the ring has a balancer, or this host becomes one. */
   readonly hasBalancer: boolean
-  /** The settings of another balancer. They replace the options for a balancer. */
+  /**
+   * The settings copied from another balancer. They override options such as `--listen` and `--domain`.
+   */
   readonly copy?: Copy | undefined
 }
 
@@ -99,13 +103,18 @@ function copyNotes(options: InitOptions, setup: Setup, { ring }: InitHostFacts):
   ]
 }
 
-/** Without a port, an agent would use the port of its own `bind`. */
+/**
+ * Adds the default gossip port to an address without a port. Otherwise the agent would assume the port
+ * of its own `bind`.
+ */
 function withPort(peer: string): string {
   const parsed = parseHostPort(peer, GOSSIP_PORT)
   return parsed === undefined ? peer : formatAddress({ ip: parsed.host, port: parsed.port })
 }
 
-/** Agents also use the port after that of gossip. */
+/**
+ * Finds a free gossip port. The next higher port must be free, too, because agents also listen there.
+ */
 function freeGossipPort({ ports }: InitHostFacts): number {
   let port = GOSSIP_PORT
   while (ports.has(port) || ports.has(port + 1)) port += 2
@@ -149,7 +158,7 @@ function haproxyProblems({ force }: Setup, host: InitHostFacts): InitProblem[] {
   return host.hasOwnHaproxyConfig && !force ? [{ code: 'own-haproxy' }] : []
 }
 
-/** Debian's packages of programs that start applications. */
+/** Maps programs that start applications to the Debian packages that contain them. */
 const PACKAGES: Readonly<Record<string, string>> = {
   node: 'nodejs',
   npm: 'npm',
@@ -186,7 +195,7 @@ function ringProblems(setup: Setup, host: InitHostFacts): InitProblem[] {
   return [{ code: 'name-taken', ...other, freeName }]
 }
 
-/** Returns `web-3` for `web-1` if `web-2` is taken, too. */
+/** Suggests a free name by counting up: `web-1` becomes `web-2`, or `web-3` if `web-2` is taken, too. */
 function nextName(name: string, taken: ReadonlySet<string>): string {
   const [, stem, number] = /^(.*?)-?(\d{1,6})?$/.exec(name) ?? []
   let next = Number(number ?? 1) + 1

@@ -6,7 +6,7 @@ import { GOSSIP_PORT, type InitOptions } from './options.ts'
 
 /** The result of asking the hosts of `--join`. */
 export interface JoinFacts {
-  /** The host that has answered, else the first one to join. */
+  /** The host that has answered. If none has, the first host of `--join`. */
   readonly peer: string
   readonly state: 'open' | 'silent' | 'wrong-key' | 'needs-key'
   readonly members: readonly RingMember[]
@@ -23,7 +23,7 @@ export interface RingMember {
 /** memberlist's states from this number on are `dead` and `left`. */
 const DEAD = 2
 
-/** Asks the hosts to join for the members of their ring, without joining. */
+/** Asks the hosts of `--join` for the members of their ring. Does not join the ring. */
 export async function observeRing({ join, key }: InitOptions) {
   const [first] = join
   if (first === undefined) return undefined

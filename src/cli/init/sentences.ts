@@ -9,7 +9,10 @@ export type InitProblem = MessageOf<typeof PROBLEMS>
 /** Things that the user should know after `muster init`. */
 export type Note = MessageOf<typeof NOTES>
 
-/** Each code of a table, with the fields that its sentence takes. */
+/**
+ * The union of all messages in a table of sentences. A message is a `code` with the fields that its
+ * sentence needs.
+ */
 type MessageOf<Table> = {
   [Code in keyof Table]: { readonly code: Code } & (Table[Code] extends (fields: infer Fields) => string
     ? Readonly<Fields>
@@ -140,7 +143,7 @@ const NOTES = {
     say`the ring of ${peer} has no key, so whoever reaches its gossip port can join and get traffic. To make one: muster keygen`,
 }
 
-/** The options for the settings that a failed readiness check names. */
+/** Maps the advice code of a failed readiness check to the options of `muster init` that can fix it. */
 export const READY_OPTIONS: Readonly<Record<string, string>> = {
   'ready-other-host': '--ready-host NAME',
   'ready-other-path': '--ready PATH, or --ready tcp if no page answers 200',

@@ -8,13 +8,16 @@ export class StartTimeoutError extends MusterError {
 }
 
 const WAIT_MS_MAX = 60_000
-/** A first balancer listens for other active balancers before it takes an address. */
+/**
+ * How long to wait until each shared address has an active balancer. Even the first balancer needs some
+ * time, because it listens for other active balancers before it takes an address.
+ */
 const ACTIVE_MS_MAX = 30_000
 const POLL_MS = 200
 
 /**
  * Waits until the agent is up.
- * @param hasBalancer true: also until it sees a balancer
+ * @param hasBalancer if true, also waits until the agent sees an alive balancer
  * @throws StartTimeoutError
  */
 export async function waitForStart(socket: string, hasBalancer: boolean): Promise<void> {
@@ -34,7 +37,7 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
 
 /**
  * Waits until each shared address has an active balancer.
- * @returns the sentences that say why one has none. Empty: all are held
+ * @returns messages about the addresses that no balancer holds. Empty if all addresses are held
  */
 export async function waitForActive(socket: string, waitMsMax = ACTIVE_MS_MAX): Promise<string[]> {
   let free: string[] = []

@@ -25,7 +25,7 @@ export function checkCommand(args: readonly string[], commands: readonly string[
   throw new UsageError(`unknown command "${name}"; ${hint}`)
 }
 
-/** Returns the name of the command that `args` run, or ask the help of. */
+/** Returns the name of the command in `args`: `drain` for both `drain web-2` and `help drain`. */
 export function commandNameIn(args: readonly string[]): string | undefined {
   return args.find(text => text !== 'help' && !text.startsWith('-'))
 }

@@ -12,7 +12,10 @@ export interface CommandSpec {
   readonly connection: 'api' | 'rpc' | 'none'
   /** False if the command has no `-o`. */
   readonly printsJson?: false
-  /** Sets `process.exitCode`, or throws an error that `exit.ts` has a status for. */
+  /**
+   * Runs the command. To fail, it sets `process.exitCode`, or throws an error that `exit.ts` maps to an
+   * exit status.
+   */
   readonly run: (options: object, args: readonly string[], parsed: Command) => Promise<void>
 }
 

@@ -30,8 +30,8 @@ export async function givenKeys({ key, keyFile }: KeyOptions) {
 }
 
 /**
- * Reads keys that must not be on a command line, where each local user can see them.
- * @param path `-`: the standard input
+ * Reads keys from a file. Keys do not belong on a command line, where each local user can see them.
+ * @param path the file, or `-` for the standard input
  * @throws UsageError
  */
 export async function readKeys(path: string): Promise<string[]> {

@@ -34,10 +34,16 @@ export function standardDirs(
   return { state: join(directory, 'state'), run: join(directory, 'run') }
 }
 
-/** For an agent in a container that is not root. Its commands look here, too. */
+/**
+ * The run directory of an agent that runs in a container without root. Commands look for its socket
+ * here.
+ */
 const OWN_RUN_DIR = '/tmp/muster'
 
-/** Returns directories instead of the standard ones if this user cannot write to those. */
+/**
+ * Returns fallback directories in /tmp if this user cannot write to the standard directories. Otherwise
+ * returns undefined.
+ */
 export function dirsForContainer(): Dirs | undefined {
   const isStandard = ensureWritable('/run/muster') && ensureWritable('/var/lib/muster')
   return isStandard ? undefined : { state: join(OWN_RUN_DIR, 'state'), run: OWN_RUN_DIR }
@@ -49,8 +55,9 @@ export function defaultSocket(env: Readonly<Record<string, string | undefined>>)
 }
 
 /**
- * In a container, an agent that cannot write to /run has a directory of its own. Anybody can make a
- * directory with that name. So it counts only if it belongs to this user, and has a socket.
+ * Returns the directory in which to look for the agent's socket. That is `standard`, unless only the
+ * fallback directory `own` has a socket. An agent in a container uses `own` if it cannot write to /run.
+ * Anybody can create a directory of that name, so it must belong to this user.
  */
 export function defaultRunDir(standard = '/run/muster', own = OWN_RUN_DIR): string {
   const isOwn = lstatSync(own, { throwIfNoEntry: false })?.uid === process.getuid?.()

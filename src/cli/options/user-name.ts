@@ -1,6 +1,9 @@
 import { userInfo } from 'node:os'
 
-/** Returns the person who runs this command, for the event log. With `sudo`, that is not root. */
+/**
+ * Returns the name of the user who runs this command, for the event log. Under `sudo`, returns the user
+ * who called `sudo`.
+ */
 export function userName(): string {
   try {
     return process.env['SUDO_USER'] || userInfo().username

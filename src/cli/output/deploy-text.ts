@@ -48,7 +48,7 @@ export function releaseLines(event: ReleaseEvent, service: string, node: string 
   }
 }
 
-/** Returns the lines that tell a step of a deploy. */
+/** Returns the lines to print for one event of a deploy. */
 export function eventLines(event: DeployEvent, { service, releaseHost }: DeployReport): string[] {
   switch (event.code) {
     case 'planned':
@@ -75,7 +75,10 @@ export function stopsFirstText(name: string): string {
   return `${printable(name)}: two replicas cannot run here side by side, so the old one stops first, and one is missing meanwhile. To avoid that, use no fixed port`
 }
 
-/** Says that a command has started nothing. @param node runs the deploy */
+/**
+ * Returns the message that another deploy is already running, and that this command waits for it.
+ * @param node the host whose agent runs that deploy
+ */
 export function followingText({ service, user, since }: DeployReport, node: string): string {
   const ageMs = Math.max(0, Date.now() - Date.parse(since))
   return printable(
@@ -83,7 +86,9 @@ export function followingText({ service, user, since }: DeployReport, node: stri
   )
 }
 
-/** Says where Ctrl-C has ended a deploy. */
+/**
+ * Returns the message for a deploy that Ctrl-C has ended. It names the hosts that are still restarting.
+ */
 export function interruptedText(deploy: DeployReport): string {
   const running = runningHosts(deploy)
   if (running.length === 0) return 'interrupted'
@@ -91,8 +96,8 @@ export function interruptedText(deploy: DeployReport): string {
 }
 
 /**
- * Says how far a deploy came whose agent has ended, or does not tell any more.
- * @param node runs the deploy
+ * Describes the last known progress of a deploy whose agent has ended or no longer answers.
+ * @param node the host whose agent ran the deploy
  */
 export function unfinishedLines(deploy: DeployReport, node: string): string[] {
   const { end, service, hosts, unchanged, release } = deploy

@@ -36,7 +36,7 @@ export function exitCodeOf(thrown: unknown): number {
   return EXIT.failed
 }
 
-/** Returns the status of a program as a shell does: after a signal, 128 and the signal's number. */
+/** Returns the exit status of a program as a shell does. After a signal, that is 128 plus its number. */
 export function statusAfter(reason: NonNullable<Agent['failure']>): number {
   if (reason.code === 'killed') return 128 + (constants.signals[reason.signal as NodeJS.Signals] ?? 0)
   return reason.code === 'exited' ? (reason.status ?? EXIT.failed) : EXIT.failed

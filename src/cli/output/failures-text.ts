@@ -8,8 +8,8 @@ export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string 
 }
 
 /**
- * Lists the failed requests as a table, and then says what the table lacks.
- * @param titleOf gives a pool its name for people. Without it, the table has no column for the pool
+ * Formats the failed requests as a table, followed by notes about requests that are not in it.
+ * @param titleOf returns the display name of a pool. Without it, the table has no column for the pool
  */
 export function failureLines(
   { requests, untilMs, missing, notes, failed }: FailureList,

@@ -24,7 +24,7 @@ export function memberCells(member: SerfMember, isDetailed: boolean): string[] {
     : row
 }
 
-/** Serf prints tags in the random order of a map of Go. Sorted tags are one of these orders. */
+/** Formats tags as `a=1,b=2`, sorted. Serf prints them in random order, so any order is compatible. */
 function tagsText(tags: Readonly<Record<string, string>>): string {
   return Object.entries(tags)
     .map(([key, value]) => `${key}=${value}`)

@@ -79,12 +79,15 @@ function planText(plan: PlanReport): string {
   return parts.join('\n\n')
 }
 
-/** Without a balancer, a plan has no id. */
+/** True if the plan is for a host with a balancer. Only such a plan has an id. */
 export function hasBalancer({ id }: PlanReport): boolean {
   return id !== ''
 }
 
-/** HAProxy does not notice a change of the shared addresses, so the plan says what happens. */
+/**
+ * Describes the effects of changed settings for shared addresses. They do not affect HAProxy, so the
+ * rest of the plan does not show them.
+ */
 function addressTexts(settings: PlanReport['settings']): string[] {
   const change = settings.find(({ path }) => path === 'balancer.address')
   if (change === undefined && !settings.some(({ path }) => path.startsWith('balancer.failover.')))

@@ -2,8 +2,8 @@ import { formatOf, type OutputOptions, print, printMessage } from './output.ts'
 import { printable, printableLines } from './table.ts'
 
 /**
- * Takes the text of a command that `muster` and `muster serf` both have. Serf's command line prints
- * all of it unchanged on standard output.
+ * The output of a command that exists both in `muster` and in `muster serf`. Under `muster serf`, all
+ * text goes to standard output unchanged.
  */
 export interface Printer {
   /** Prints one line of the result. `payload` follows it, and can have several lines. */
@@ -12,7 +12,7 @@ export interface Printer {
   message(line: string): void
 }
 
-/** For a command that prints JSON instead of text. */
+/** A printer that prints nothing. It is used when a command prints JSON instead of text. */
 export const SILENT: Printer = { data() {}, message() {} }
 
 /** Returns Muster's printer: data on standard output, messages on standard error, no control characters. */

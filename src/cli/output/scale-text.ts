@@ -1,7 +1,7 @@
 import { placesOf, type ScaleList, type ScaleReport } from '../../cluster/api/index.ts'
 import { printableLines } from './table.ts'
 
-/** Returns the number with its reason, and below it the hosts. */
+/** Formats the number of replicas with its reason. A second line lists the replicas on each host. */
 export function scaleText({ sentence, hosts }: ScaleReport): string {
   return hosts.length === 0 ? sentence : `${sentence}\n  ${placesOf(hosts)}`
 }

@@ -19,8 +19,8 @@ export function formatTable(
 }
 
 /**
- * Leaves out repeated sentences, and those that another one quotes. For example, the sentence of
- * an empty pool quotes the alert about its server.
+ * Removes duplicate sentences, and sentences that are part of a longer one. For example, the alert about
+ * an empty pool contains the alert about its server.
  */
 export function withoutQuoted(sentences: readonly string[]): string[] {
   const unique = [...new Set(sentences)]

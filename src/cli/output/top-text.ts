@@ -18,7 +18,7 @@ export interface Size {
   readonly rows: number
 }
 
-/** The report, and in a time of trouble the requests that fail. */
+/** The data that `muster top` shows: the report and, if something is wrong, the failed requests. */
 export type Screen = ReportMoment & { readonly failures?: FailureList | undefined }
 
 export interface TopLine {
@@ -26,7 +26,10 @@ export interface TopLine {
   readonly style?: keyof typeof STYLES | undefined
 }
 
-/** The colours of the page: amber needs a look, and red means that users are affected. */
+/**
+ * The ANSI codes of the styles. As on the dashboard, amber means "needs attention", and red means "users
+ * are affected".
+ */
 const STYLES = { ok: '1', degraded: '1;33', outage: '1;97;41', look: '33', title: '1', faint: '2' }
 const MARKS = { ready: '●', draining: '◐', drained: '◐', out: '✕' }
 const BLANK: TopLine = { text: '' }
@@ -34,7 +37,7 @@ const NAME_CHARACTERS_MAX = 30
 const LINE_CHARACTERS_MAX = 500
 const CHANGES_MAX = 5
 
-/** Returns the report as lines. If they do not fit, servers that are well are left out first. */
+/** Returns the report as lines. If they do not fit, healthy servers are left out first. */
 export function reportLines(moment: Screen, { columns, rows }: Size): TopLine[] {
   const { traffic, failures } = moment
   const { node, summary, alerts, balancers, pools, jobs, changes } = moment.report
@@ -75,7 +78,10 @@ export function reportLines(moment: Screen, { columns, rows }: Size): TopLine[] 
   return [...head, ...poolLines(moment, Math.max(3, rows - head.length - tail.length)), ...tail]
 }
 
-/** Says that the agent is gone. Old metrics are not shown, because they would look like new ones. */
+/**
+ * Returns the screen for an agent that does not answer. It has no metrics, because old metrics would
+ * look current.
+ */
 export function silenceLines(problem: string, last: ReportMoment, { columns }: Size): TopLine[] {
   const lines: TopLine[] = [
     { text: 'Nothing is known about the site now. Asking again each second.', style: 'degraded' },
@@ -85,13 +91,13 @@ export function silenceLines(problem: string, last: ReportMoment, { columns }: S
   return lines.flatMap(line => wrap(line, columns))
 }
 
-/** Says which balancer made the report, when, and how many members it hears. */
+/** Says which balancer made the report, when, and how many members it sees as alive. */
 export function sourceText({ atMs, report: { name, node, hears } }: ReportMoment): string {
   const source = `${node} at ${timeOf(atMs)}, hears ${hears.alive} of ${formatCount(hears.all, 'member')}`
   return name === undefined ? source : `${name}: ${source}`
 }
 
-/** Makes a line harmless, cuts it to the width, and colours it. */
+/** Replaces the control characters in a line, cuts it to the terminal's width, and colours it. */
 export function lineText({ text, style }: TopLine, columns: number, hasColour: boolean): string {
   const shown = cut(text, Math.min(columns, LINE_CHARACTERS_MAX))
   return hasColour && style !== undefined ? `\u001b[${STYLES[style]}m${shown}\u001b[0m` : shown
@@ -180,7 +186,10 @@ function metricCells(metrics: TrafficMetrics | undefined): string[] {
   ]
 }
 
-/** A few failures must not look like none. */
+/**
+ * Rounds a number for display. A value between 0 and 1 shows as at least 0.1, so that a few failures do
+ * not look like none.
+ */
 function numberText(value: number | undefined): string {
   if (value === undefined) return '-'
   return String(value > 0 && value < 1 ? Math.max(0.1, Number(value.toFixed(1))) : Math.round(value))
@@ -191,7 +200,7 @@ function section(title: string, texts: readonly string[]): TopLine[] {
   return [BLANK, { text: title, style: 'title' }, ...texts.map(text => ({ text: `  ${text}` }))]
 }
 
-/** Breaks a line between words, into at most three. */
+/** Wraps a text between words, into at most three lines. */
 function wrap({ text, style }: TopLine, columns: number): TopLine[] {
   const lines: TopLine[] = []
   let rest = cut(text, LINE_CHARACTERS_MAX)

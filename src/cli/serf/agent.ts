@@ -92,7 +92,10 @@ export function flagsOf(given: readonly GivenFlag[]): Record<string, string[]> {
   return flags
 }
 
-/** Uses MUSTER_STATE_DIR and MUSTER_RUN_DIR only if both are set. */
+/**
+ * Returns the state and run directories: MUSTER_STATE_DIR and MUSTER_RUN_DIR if both are set, otherwise
+ * `standardDirs`.
+ */
 function dirsOf({ env }: Console): { state: string; run: string } {
   const [state, run] = [env['MUSTER_STATE_DIR'], env['MUSTER_RUN_DIR']]
   return state && run ? { state, run } : standardDirs(env)

@@ -59,7 +59,10 @@ export async function withAgent(
   }
 }
 
-/** Muster's agent has no RPC on TCP by default, but scripts that call `serf` must still reach it. */
+/**
+ * Connects to the unix socket of Muster's agent, or returns undefined. That agent has no RPC on TCP by
+ * default, but scripts that call `serf` must still reach it.
+ */
 function connectOwnAgent(
   { env }: Console,
   options: Parameters<typeof connectRpc>[1],

@@ -112,7 +112,10 @@ export function formatGoValue(value: Decoded, isNested = false): string {
   return `map[interface {}]interface {}{${entries.join(', ')}}`
 }
 
-/** `%#v` prints unsigned integers in hexadecimal. Serf reads numbers above 127 as unsigned. */
+/**
+ * Formats an integer like Go's `%#v`. Serf decodes numbers above 127 as unsigned, and Go prints unsigned
+ * integers in hexadecimal.
+ */
 function goInteger(value: number | bigint): string {
   return value >= 128 ? `0x${value.toString(16)}` : String(value)
 }

@@ -6,7 +6,7 @@ import { errorAnswer, type Received } from './respond.ts'
 import type { ApiRoute } from './route.ts'
 import { routeOf, ROUTES } from './routes.ts'
 
-/** The route of a request that may be answered, or else the answer that refuses it. */
+/** The result of an access check: the route if the request is allowed, otherwise the error answer. */
 export type Access = { readonly route: ApiRoute } | { readonly refusal: RawAnswer }
 
 /** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
@@ -33,7 +33,10 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
     : refuse(403, 'no key allows this request; use the command line on this host')
 }
 
-/** Checks a request of another agent. That agent cannot have a request passed on to a third one. */
+/**
+ * Checks a request from another agent. Refuses the parameter `node`, so that no agent can relay a
+ * request to a third agent.
+ */
 export function agentAccess({ method, path, query }: Received, hasBalancerKey: boolean): Access {
   const route = query.has('node') ? undefined : routeOf(`${method} ${path}`)
   if (route?.rights.includes('ring')) return { route }
@@ -52,8 +55,8 @@ export function isOwnHost(header: string | undefined, names: readonly string[]):
 }
 
 /**
- * Tells whether a browser has sent a request for a page of another site or port. Over plain HTTP,
- * browsers send `Sec-Fetch-Site` only to loopback, so `Origin` counts, too.
+ * True if a browser has sent the request from a page of another site or port. Checks `Sec-Fetch-Site`,
+ * and falls back to `Origin`, because over plain HTTP browsers send `Sec-Fetch-Site` only to loopback.
  */
 export function isFromOtherSite(headers: Readonly<Record<string, unknown>>): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers

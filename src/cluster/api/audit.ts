@@ -16,7 +16,10 @@ const FORBIDDEN_PER_MINUTE_MAX = 10
 const COMMAND_CHARACTERS_MAX = 200
 const REFUSAL_CHARACTERS_MAX = 300
 
-/** Returns the record of an action that came with a key. Its command is like `restart web --on web-2`. */
+/**
+ * Builds the event log record for an action that was requested with an API key. The record shows the
+ * action as a command, such as `restart web --on web-2`.
+ */
 export function auditRecord(
   { command: [verb, flag] }: Audit,
   actor: string,
@@ -41,7 +44,10 @@ export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAn
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }
 
-/** Records refused requests, but so few that they cannot push the real history out of the event log. */
+/**
+ * Writes refused requests to the event log. Limits their rate, so that they cannot push other records
+ * out of the log.
+ */
 export class Refusals implements Disposable {
   readonly #clock: Clock
   readonly #record: (record: AuditRecord) => void
@@ -60,7 +66,10 @@ export class Refusals implements Disposable {
     this.#startMinute()
   }
 
-  /** Records an action that its key does not allow. After too many, only counts it. */
+  /**
+   * Records an action that the caller's key does not allow. Above the limit for one minute, only counts
+   * the action.
+   */
   recordForbidden(record: AuditRecord): void {
     if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.count()
     this.#record(record)

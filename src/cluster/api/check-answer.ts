@@ -9,7 +9,8 @@ const ERROR_CHARACTERS_MAX = 1_000
 export const loadAnswerSchemas = () => import('./answers/index.ts')
 
 /**
- * Returns the data in the answer of another agent, without the fields that the route's schema lacks.
+ * Validates another agent's answer against the route's schema, and returns its data without unknown
+ * fields.
  * @throws InvalidAnswerError, or the error that the other agent has sent, as one line
  */
 export async function checkAnswer(route: ApiRoute, answer: RawAnswer, node: string): Promise<unknown> {

@@ -29,7 +29,7 @@ export type RequestOf<E extends ApiEndpoint> = (Routes[E] extends {
   : object) &
   (Routes[E] extends { body: infer Body extends z.ZodType } ? { readonly body: Infer<Body> } : unknown)
 
-/** A request as a client gives it. `node` names another host that is to answer. */
+/** The request that a client passes to `apiRequest`. With `node`, the agent forwards it to that host. */
 export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
   readonly node?: ('ring' extends Routes[E]['rights'][number] ? string : never) | undefined
 }
@@ -37,7 +37,7 @@ export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
 /** The answer to a request that has succeeded. */
 export type AnswerOf<E extends ApiEndpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
 
-/** Calls `listener` with each event of a stream. @returns a function that ends this */
+/** Calls `listener` with each event of a stream. @returns a function that removes the listener */
 export type Watch<Event> = (listener: (event: Event) => void) => () => void
 
 type ResultOf<E extends ApiEndpoint> = Routes[E] extends { format: 'events' }
@@ -69,11 +69,11 @@ export type AskPeer = <E extends PeerEndpoint>(
   options?: AskOptions,
 ) => Promise<AnswerOf<E>>
 
-/** The things that the servers need of an agent that has started. */
+/** The interface that a started agent gives to the API servers. */
 export interface ApiBackend {
   /** The name of this node. */
   readonly node: string
-  /** Answers the requests with the parameter `node`. */
+  /** Forwards a request to the agent that the parameter `node` names. */
   readonly ask: AskPeer
   /** A route without a handler is answered with the status 404. */
   readonly handlers: Partial<Handlers>
@@ -85,7 +85,7 @@ export interface RequestSender {
   readonly ip?: string | undefined
 }
 
-/** A request as it travels. */
+/** An HTTP request as it is sent, without the types of its route. */
 export interface RawRequest {
   readonly method: string
   /** The path with its parameters, for example `/v1/logs?service=web`. */
@@ -94,7 +94,7 @@ export interface RawRequest {
   readonly body?: unknown
 }
 
-/** An answer as it travels. */
+/** An HTTP answer as it is sent, without the types of its route. */
 export interface RawAnswer {
   readonly status: number
   readonly body: unknown

@@ -92,7 +92,7 @@ export class NotFoundError extends MusterError {
   readonly code = 'API_NOT_THERE'
 }
 
-/** Returns the error that an agent's answer with this HTTP status stands for. */
+/** Converts the HTTP status and the message of an agent's answer into the matching error. */
 export function errorOfStatus(status: number, message: string): Error {
   if (status === 409) return new RefusedError(message)
   return status === 404 ? new NotFoundError(message) : new ApiResponseError(status, message)

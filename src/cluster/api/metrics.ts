@@ -14,7 +14,10 @@ export interface PoolMetrics {
   readonly requests: number
   readonly failed: number
   readonly waiting: number
-  /** The number of answers that took at most `msMax`. The last bound is infinite. Empty without an access log. */
+  /**
+   * The histogram of answer times: `count` answers took at most `msMax`. The last `msMax` is infinite.
+   * Empty without an access log.
+   */
   readonly answers: readonly { readonly msMax: number; readonly count: number }[]
   readonly timesSumMs: number
   readonly failures: readonly {
@@ -24,7 +27,7 @@ export interface PoolMetrics {
   }[]
 }
 
-/** A sample without a value is left out. */
+/** One line of a Prometheus metric. It is left out if its value is undefined. */
 type Sample = readonly [labels: Readonly<Record<string, string>>, value: number | undefined]
 
 const STATUS_VALUES: Readonly<Record<Status, number>> = { ok: 0, degraded: 1, unknown: 1, outage: 2 }
@@ -84,7 +87,10 @@ export function metricsText(
   ].join('')
 }
 
-/** No label has a path, because visitors choose them, and a key for metrics may not see them. */
+/**
+ * Formats the metrics that come from the access log. URL paths are not used as labels, because visitors
+ * choose them, and a key with the role `metrics` must not reveal them.
+ */
 function logMetrics(pools: ReadonlyMap<string, PoolMetrics | undefined>): string[] {
   const known = [...pools].flatMap(([pool, metrics]) => (metrics ? { pool, ...metrics } : []))
   const failures = known.flatMap(({ pool, failures }) =>
@@ -216,7 +222,10 @@ function sinkMetrics({ sinks = [] }: HealthReport): string[] {
   ]
 }
 
-/** A name that ends with `_total` is a counter. If samples have the same labels, only the last one is written. */
+/**
+ * Formats one metric. It is a counter if its name ends with `_total`, otherwise a gauge. If samples have
+ * the same labels, only the last sample is written.
+ */
 function metric(shortName: string, help: string, samples: readonly Sample[]): string {
   const name = `muster_${shortName}`
   const values = new Map(

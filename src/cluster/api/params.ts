@@ -1,6 +1,7 @@
 /**
- * Schemas for the parameters in a URL. Each reads a text. Its output is the value that the handler
- * gets, and that the client gives. A message is written to follow the parameter's name.
+ * Schemas for the query parameters of a URL. Each schema parses a text into a typed value. Handlers
+ * receive that type, and clients pass it. Error messages are worded to follow the parameter's name, as
+ * in `force: takes 1 or 0`.
  */
 import * as z from 'zod'
 import { reasonProblem } from './reason.ts'
@@ -16,8 +17,8 @@ export const text = z.preprocess(unlessEmpty, z.string(MISSING))
 export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
 
 /**
- * An optional text that limits a change, such as `pool`. An empty value may come from an unset shell
- * variable. It is refused, because too much would change without the limit.
+ * An optional parameter that narrows a change, such as `pool`. An empty value is refused: it may come
+ * from an unset shell variable, and without the filter the request would change too much.
  */
 export const filter = z.string().min(1, 'it is empty; give a value, or leave it out').optional()
 

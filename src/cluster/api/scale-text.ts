@@ -2,7 +2,10 @@ import type { ScaleHost } from './answers/index.ts'
 
 const HOSTS_MAX = 8
 
-/** Returns for example `2 on web-1, 1 on web-2, none on web-3 (drained)`. The page uses it, too. */
+/**
+ * Lists the replicas on each host, such as `2 on web-1, 1 on web-2, none on web-3 (drained)`. The
+ * dashboard uses this text, too.
+ */
 export function placesOf(hosts: readonly ScaleHost[]): string {
   const notedFirst = hosts.toSorted((a, b) => Number(b.note !== '') - Number(a.note !== ''))
   const shown = new Set(notedFirst.slice(0, HOSTS_MAX))

@@ -132,7 +132,7 @@ export const cluster = section({
   skip_leave_on_interrupt: flag.default(false).describe('On SIGINT the agent stops without leaving.'),
 })
 
-/** The settings of this node in the ring, with the names, addresses and keys that the machine adds. */
+/** The settings of this node in the ring, completed with the host's name, addresses and keys. */
 export interface NodeSettings {
   /** `isNamed`: the user has set `name`. Otherwise `name` is the host's name. */
   readonly node: { readonly name: string; readonly isNamed: boolean }

@@ -1,4 +1,4 @@
-/** The alerts about this node's place in the ring, with their words. */
+/** The alerts about this node's membership in the ring, and their messages. */
 import { type AlertTypes, has, say, sentenceMaker } from '../../base/tools/index.ts'
 
 /** A fault of the keys, the address or the connections of this node. */
@@ -10,13 +10,15 @@ export type RingAlert =
       readonly ip: string
       readonly present: string
     }
-  /** The next agent on this host would have another key than the running one. */
+  /** After a restart, the agent would use a different key than it uses now. */
   | { readonly code: 'next-ring-key' | 'next-balancer-key' }
   /** Serf's RPC is on TCP, and needs no key. */
   | { readonly code: 'rpc-open'; readonly address: string }
   /** Gossip is not encrypted, and other hosts can reach it. */
   | { readonly code: 'no-ring-key'; readonly address: string }
-  /** A request in the background lacks the key, or has failed for long. */
+  /**
+   * This agent cannot ask `node` in the background: the key is missing, or the requests keep failing.
+   */
   | {
       readonly code: 'cannot-ask'
       readonly purpose: 'scale' | 'replace' | 'state'

@@ -18,7 +18,9 @@ import {
 import type { NodeSettings } from './schema.ts'
 import { type RingAlert, toSentence } from './sentences.ts'
 
-/** `whereIs` returns the place of a setting, such as `muster.yaml:12:3`. */
+/**
+ * The node's settings, with `whereIs` to find where a setting was written, such as `muster.yaml:12:3`.
+ */
 type PlacedSettings = NodeSettings & { readonly origin: { whereIs(path: string): string | undefined } }
 
 /** This host does not have the address of `cluster.bind`. Gossip was not started. */
@@ -69,7 +71,10 @@ export async function startGossipBackend(
   return { serf, gossip: undefined, keyring: keys && new Keyring([...keys]) }
 }
 
-/** Says that untrusted peers can join. A real Serf agent has its own key, which this agent does not know. */
+/**
+ * Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. Returns
+ * no alert with a real Serf agent, because this agent does not know that agent's key.
+ */
 export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): RingAlert[] {
   const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []

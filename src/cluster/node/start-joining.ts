@@ -5,14 +5,17 @@ import { type Joinable, keepDiscovering, keepJoined, ringView } from '../../goss
 
 interface JoiningDeps extends Deps {
   readonly serf: GossipBackend
-  /** Resolves when this node's tags are worth telling. Only then it joins. */
+  /** Resolves when this node's tags are ready to be announced. The node joins only after that. */
   readonly whenReady: (signal: AbortSignal) => Promise<void>
   readonly onJoined: () => void
 }
 
 const JOIN_EARLY_MS_MAX = 5_000
 
-/** Tries to join for a moment, while the agent still starts. Resolves even if nobody answers. */
+/**
+ * Tries for up to 5 s to join the ring while the agent is still starting. Resolves even if nobody
+ * answers.
+ */
 export async function joinEarly(
   config: NodeSettings,
   deps: Omit<JoiningDeps, 'onJoined' | 'whenReady'>,

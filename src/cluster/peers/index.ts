@@ -1,4 +1,7 @@
-/** peers: asks other agents. A request is a row of the API's table; decision 48 lists the few Serf queries. */
+/**
+ * peers: asks other agents. Most questions are HTTPS requests, defined in `api/routes.ts`. A few are
+ * Serf queries, which decision 48 lists.
+ */
 export { type BalancerStreams, type Peers, startPeers } from './peers.ts'
 export { type Call, isOwnQuery, type PeerQueries, peerQueries } from './queries.ts'
 export { collectReplies, type PeerRequests, type Replies } from './requests.ts'

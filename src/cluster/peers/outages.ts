@@ -4,12 +4,15 @@ import type { RingAlert } from '../node/sentences.ts'
 
 type CannotAsk = Extract<RingAlert, { code: 'cannot-ask' }>
 
-/** The capability that needs a request. */
+/** The feature for which a background request is sent. */
 export type Purpose = CannotAsk['purpose']
 
-/** The time after which failing requests raise an alert. Gossip finds a dead host sooner, so a host that fails for this long is alive. */
+/**
+ * The time after which failing requests raise an alert. Gossip detects a dead host sooner. So the alert
+ * is only about hosts that are alive, but do not answer.
+ */
 const WARN_AFTER_MS = 30_000
-/** A node that nobody has asked for this long is no longer needed. */
+/** A node's failure is forgotten if the node has not been asked again for this long. */
 const FORGET_AFTER_MS = 60_000
 
 /** Turns the errors of requests in the background into alerts, because nobody would see them otherwise. */
@@ -21,7 +24,7 @@ export class Outages {
     this.#clock = clock
   }
 
-  /** @param failure undefined: the node has answered */
+  /** Records the result of a request to a node. @param failure undefined if the node has answered */
   note(purpose: Purpose, node: string, failure?: Error): void {
     const key = `${purpose} ${node}`
     const lacksKey = failure instanceof KeyNeededError

@@ -23,9 +23,15 @@ interface PeersDeps {
   readonly backend: () => ApiBackend | undefined
 }
 
-/** The one way to other agents. Use `ask`. Decision 48 lists the few reasons for a Serf query. */
+/**
+ * The interface for all questions to other agents. Prefer `ask`. Decision 48 lists the few reasons to
+ * use a Serf query instead.
+ */
 export interface Peers extends PeerRequests, PeerQueries {
-  /** Undefined without a ring key, a balancer key, or the port. */
+  /**
+   * Byte streams to other balancers. Undefined if the ring key, the balancer key or `api.peer_port` is
+   * missing.
+   */
   readonly balancerStreams: BalancerStreams | undefined
 }
 
@@ -33,13 +39,17 @@ export interface Peers extends PeerRequests, PeerQueries {
 export interface BalancerStreams {
   /** @throws if the agent does not answer, has another key, or refuses the stream */
   open(node: string, signal: AbortSignal): Promise<Duplex>
-  /** Returns the owner for a stream that another agent opens. Without an owner, the stream is refused. */
+  /**
+   * Called when `node` opens a stream to this agent. Returns the function that takes over the stream, or
+   * undefined to refuse the stream.
+   */
   accept: ((node: string) => ((stream: Duplex) => void) | undefined) | undefined
 }
 
 /**
- * Lets the agents of the ring ask each other. Without a ring key, only Serf queries work.
- * If the port is taken, only this node cannot be asked.
+ * Starts the server and the clients with which agents ask each other. Without a ring key, only Serf
+ * queries work. If the port is in use, other agents cannot ask this node, but this node can still ask
+ * them.
  */
 export async function startPeers(
   {

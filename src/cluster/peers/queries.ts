@@ -1,6 +1,7 @@
 /**
- * Short questions between agents, as Serf queries with JSON. Use one only if it must work without a ring key,
- * pass a cut, or reach all hosts at once (docs/decisions/0048). All other questions are requests.
+ * Short questions between agents, sent as Serf queries with JSON. Use a query only if the question must
+ * work without a ring key, get around a broken link between two hosts, or reach all hosts at once
+ * (docs/decisions/0048). For all other questions, use `requests.ts`.
  */
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/tools/index.ts'
@@ -24,10 +25,13 @@ export interface Call<Request, Answer> {
   readonly timeoutMs: number
 }
 
-/** Gets each valid answer at once, without a wait for silent nodes. */
+/** Called with each valid answer as soon as it arrives. */
 type OnAnswer<Answer> = (node: string, answer: Answer) => void
 
-/** The part of `Peers` that works with any ring. Questions and answers can get lost. */
+/**
+ * The part of `Peers` that uses Serf queries, and so needs no ring key. Questions and answers can get
+ * lost.
+ */
 export interface PeerQueries {
   /**
    * Asks all alive balancers, also this node. Resolves as soon as all have answered.
@@ -46,9 +50,10 @@ export interface PeerQueries {
     onAnswer?: OnAnswer<Answer>,
   ): Promise<Map<string, Answer>>
   /**
-   * Answers the valid requests of a call. Sends nothing after an error, because the sender asks again.
-   * @param answer returns undefined to stay silent
-   * @returns a function that stops answering
+   * Registers the handler for one kind of query. Invalid requests are ignored. If the handler fails, no
+   * answer is sent, because the sender asks again.
+   * @param answer the handler. It returns undefined to send no answer
+   * @returns a function that removes the handler
    */
   answer<Request, Answer>(
     call: Call<Request, Answer>,
@@ -115,7 +120,10 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }
 
-/** @param expected returns the members whose answers end the wait */
+/**
+ * Sends a query, and passes each valid answer to `onAnswer`.
+ * @param expected returns the members to wait for. The wait ends early when all of them have answered
+ */
 async function ask<Request, Answer>(
   serf: GossipBackend,
   { name, timeoutMs, ...schemas }: Call<Request, Answer>,
@@ -143,7 +151,10 @@ async function ask<Request, Answer>(
   }
 }
 
-/** Leaves out the fields that the schema lacks. An invalid value is sent as it is, and the receiver refuses it. */
+/**
+ * Encodes a value as JSON, without fields that are not in the schema. An invalid value is sent as it is,
+ * and the receiver refuses it.
+ */
 function encode<T>(schema: z.ZodType<T>, value: T): Uint8Array {
   return Buffer.from(JSON.stringify(schema.safeParse(value).data ?? value))
 }

@@ -1,4 +1,7 @@
-/** Requests between agents. Each is a row of the API's table, and travels by HTTPS with a key. */
+/**
+ * Requests between agents. They are defined in `api/routes.ts`, and sent over HTTPS with a pre-shared
+ * key.
+ */
 import { setMaxListeners } from 'node:events'
 import {
   type AnswerOf,
@@ -34,13 +37,22 @@ import { Outages, type Purpose } from './outages.ts'
 const ASKED_AT_ONCE_MAX = 16
 /** The pause before a member is asked again after an invalid answer. */
 const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
-/** The most pauses that are remembered, because a member can invent names without end. The oldest is forgotten first. */
+/**
+ * The most backoff pauses that are remembered, because a hostile member can invent any number of node
+ * names. The oldest pause is forgotten first.
+ */
 const PAUSES_MAX = 1_000
 
 export interface AskEachOptions<Answer> extends AskOptions {
-  /** Gets each answer at once, without a wait for slower nodes. If it throws, that is the node's failure. */
+  /**
+   * Called with each answer as soon as it arrives. If it throws, the error is recorded as that node's
+   * failure.
+   */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
-  /** The purpose of a request in the background. If a node cannot be asked for long, or the key is missing, `alerts` says so. */
+  /**
+   * Set this for a background request. `alerts()` then reports a missing key, or a node that keeps
+   * failing.
+   */
   readonly purpose?: Purpose | undefined
 }
 
@@ -50,15 +62,16 @@ export interface Replies<Answer> {
   readonly failures: Map<string, Error>
 }
 
-/** The part of `Peers` that needs a key, except for a request to this node itself. */
+/** The part of `Peers` that sends HTTPS requests. They need a key, unless this node asks itself. */
 export interface PeerRequests {
   /** False if this agent lacks the key for asking other nodes. Then `ask` throws a KeyNeededError. */
   canAsk(endpoint: PeerEndpoint): boolean
   /**
-   * Asks one node. The row's `rights` choose the key. The answer must fit the row's `answerBytesMax` and schema.
-   * A request to this node calls the handler, and needs neither the network nor a key.
+   * Sends a request to one node. The route's `rights` decide which key is used. The answer must fit the
+   * route's `answerBytesMax` and schema. A request to this node calls the handler directly, and needs
+   * neither the network nor a key.
    * @throws KeyNeededError, PeerUnreachableError, InvalidAnswerError, NotFoundError for an unknown node,
-   * or the other handler's RefusedError, NotFoundError or ApiResponseError
+   * or the remote handler's RefusedError, NotFoundError or ApiResponseError
    */
   readonly ask: AskPeer
   /** Asks several nodes, 16 at a time. Never throws. */
@@ -112,7 +125,7 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
   }
 }
 
-/** Asks a limited number of nodes at a time, and sorts the results. */
+/** Asks the nodes, a limited number at a time, and separates the answers from the failures. */
 export async function collectReplies<Answer>(
   nodes: readonly string[],
   ask: (node: string) => Promise<Answer>,
@@ -164,7 +177,7 @@ function keyFor({ rights }: ApiRoute): 'ring' | 'balancer' {
   return rights.includes('ring') ? 'ring' : 'balancer'
 }
 
-/** Keeps a member with invalid answers from using up this agent's time. */
+/** Backs off from members that send invalid answers, so that they cannot use up this agent's time. */
 class Pauses {
   readonly #clock: Clock
   readonly #pauses = new Map<string, { count: number; untilMs: number; error: InvalidAnswerError }>()

@@ -3,9 +3,15 @@ import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../ba
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
-/** The number of members that announce one digest. The others stay silent, so a write changes few tags in a large ring. */
+/**
+ * The number of members that announce the same digest in their tags. Other members with that digest
+ * announce nothing, so a write changes only a few tags, even in a large ring.
+ */
 const ANNOUNCERS = 3
-/** A node delays a change of its tag by up to this time for each member, so that it sees who was quicker. */
+/**
+ * A node waits a random time before it changes its tag: at most this value times the number of members.
+ * Meanwhile it sees whether other members have already announced the same digest.
+ */
 const DELAY_MS_PER_MEMBER = 100
 const SYNCS_AT_ONCE_MAX = 2
 /** The pause after a sync that has failed, or has brought nothing new. */
@@ -29,11 +35,14 @@ interface Announcer {
   readonly digest: string
 }
 
-/** Keeps the copies of the map equal. Some alive member announces each version of the map, and each node syncs with members that announce another version. */
+/**
+ * Keeps all copies of the replicated map equal. For each version of the map, a few members announce its
+ * digest in a tag. A node that sees an unknown digest syncs with a member that announces it.
+ */
 export class AntiEntropy {
   readonly #deps: AntiEntropyDeps
   readonly #timer: TickTimer
-  /** The digests that this node's map has had. A member that announces one of them has no news. */
+  /** The recent digests of this node's map. A member that announces one of them has no newer entries. */
   #digests: readonly string[] = []
   #announced = ''
   #tagDueMs: number | undefined
@@ -47,7 +56,10 @@ export class AntiEntropy {
     this.#timer = new TickTimer(deps.clock, () => this.pass())
   }
 
-  /** Announces a write of this node. It needs no delay, because no other member has it. */
+  /**
+   * Announces the new digest after a local write. It needs no delay, because no other member has that
+   * digest yet.
+   */
   announceNow(): void {
     this.#announce(this.#deps.digest())
     this.pass()

@@ -8,19 +8,23 @@
 import { createHash } from 'node:crypto'
 import { RefusedError, STATE_LIMITS, type StateEntry } from '../api/index.ts'
 
-/** The most that an entry's time may be ahead of this clock: 100 years, because a host without a battery boots in 1970. */
+/**
+ * How far an entry's timestamp may be ahead of this host's clock: 100 years. The limit is so wide
+ * because a host without a clock battery boots in 1970.
+ */
 const AHEAD_MS_MAX = 100 * 365 * 86_400_000
 const DIGEST_CHARACTERS = 8
 
 /**
- * The one rule for wrong clocks: a time that is more than 100 years ahead of this host's clock is ignored.
- * The limit rises with the clock, so there is always room above a time that was accepted.
+ * False for a time that is more than 100 years ahead of this host's clock. This is the only check for
+ * wrong clocks. The limit rises with the clock, so a later write can always use a higher timestamp than
+ * an accepted entry has.
  */
 export function isPlausibleTime(timeMs: number, wallMs: number): boolean {
   return timeMs <= wallMs + AHEAD_MS_MAX
 }
 
-/** A key has got a newer entry, or has lost its entry to a limit. */
+/** A change of one key: it has a newer entry, or its entry was dropped because the map is at a limit. */
 export interface EntryChange {
   readonly key: string
   readonly before: StateEntry | undefined
@@ -43,7 +47,7 @@ export class ReplicatedMap {
     return this.#digest
   }
 
-  /** Returns a value's entry, or a tombstone. */
+  /** Returns the entry of a key. For a deleted key, that is a tombstone. */
   get(key: string): StateEntry | undefined {
     return this.#entries.get(key)
   }
@@ -74,7 +78,9 @@ export class ReplicatedMap {
     return this.#add([entry])
   }
 
-  /** Takes the entries of another node that are newer, and that fit. */
+  /**
+   * Merges another node's entries into this map. Keeps only entries that are newer and fit the limits.
+   */
   merge(entries: readonly StateEntry[], wallMs: number): EntryChange[] {
     return this.#add(entries.filter(({ stamp }) => isPlausibleTime(stamp, wallMs)))
   }
@@ -90,7 +96,9 @@ export class ReplicatedMap {
     return changes
   }
 
-  /** Returns the oldest tombstone, if a new one needs its place. */
+  /**
+   * Returns the oldest tombstone if the tombstones are at their limit. The next deletion would drop it.
+   */
   #nextDroppedTombstone(): StateEntry | undefined {
     return this.entries().filter(isTombstone)[STATE_LIMITS.tombstones - 1]
   }
@@ -108,7 +116,10 @@ export class ReplicatedMap {
   }
 }
 
-/** Chooses one entry for each key. Tombstones have a limit of their own, so they never push a value out. */
+/**
+ * Keeps the newest entry of each key, as far as the limits allow. Tombstones have a separate limit, so
+ * they never use up the room for values.
+ */
 function newestThatFit(candidates: readonly StateEntry[]): Map<string, StateEntry> {
   const kept = new Map<string, StateEntry>()
   const valuesByWriter = new Map<string, number>()

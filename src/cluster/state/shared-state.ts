@@ -27,7 +27,7 @@ import { Table } from './table.ts'
 
 const SYNC = 'POST /v1/state'
 const ASKING = { timeoutMs: 2_000, purpose: 'state' } as const
-/** The keyring has no events, so the agent looks for a rotation this often. */
+/** How often the agent checks whether the ring keys have changed. The keyring has no event for that. */
 const KEY_CHECK_MS = 1_000
 
 export const SavedState = z.object({
@@ -58,7 +58,7 @@ export class SharedState {
   readonly #map: ReplicatedMap
   readonly #antiEntropy: AntiEntropy
   readonly #changes: Listeners<readonly EntryChange[]>
-  /** The entries of `#map`. Tables see a change by the identity of this list. */
+  /** The entries of `#map`. Each change replaces this array, so a `Table` detects changes with `===`. */
   #entries: readonly StateEntry[]
   #savedKeyIds: readonly string[]
   #keyTimer: Timer | undefined
@@ -89,7 +89,10 @@ export class SharedState {
     return state
   }
 
-  /** @param prefix one word that no other table has */
+  /**
+   * Returns a typed view of the entries with one key prefix.
+   * @param prefix one word that no other table uses
+   */
   table<T>(prefix: string, schema: z.ZodType<T>): Table<T> {
     const store = {
       entries: () => this.#entries,
@@ -104,7 +107,10 @@ export class SharedState {
     return this.#antiEntropy.isBehind()
   }
 
-  /** @throws KeyNeededError if this node has other members, and cannot give them what it writes */
+  /**
+   * @throws KeyNeededError if the ring has other members, but this node lacks the key or the port to
+   * send them its writes
+   */
   assertCanWrite(): void {
     const { serf, peers, keyring } = this.#deps
     const self = serf.local().name
@@ -207,7 +213,10 @@ export class SharedState {
   }
 }
 
-/** Reads the saved entries. Ignores a file that shares no key with this agent, because a thief of the old key may have written its entries. */
+/**
+ * Reads the saved entries. Ignores the file if all ring keys have been replaced since it was written,
+ * because somebody who stole an old key may have written its entries.
+ */
 async function readSaved({ file, keyring, log }: StateDeps): Promise<SavedState | undefined> {
   const saved = await file.read().catch((failure: unknown) => {
     log.warn(

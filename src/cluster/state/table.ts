@@ -6,16 +6,18 @@ import type { EntryChange } from './replicated-map.ts'
 export interface Row<T> {
   readonly name: string
   readonly value: T
-  /** The node that has written the value. This is a claim: each member can write any name. */
+  /** The node that has written the value. It is not verified: a member can give any name here. */
   readonly writer: string
 }
 
-/** A name of a table has been set or deleted. */
+/** A row of a table has been set or deleted. */
 export interface RowChange<T> {
   readonly name: string
   readonly before: T | undefined
   readonly after: T | undefined
-  /** Undefined if nobody has deleted the name, but a limit of the map has dropped it. */
+  /**
+   * The node that has made the change. Undefined if the row was dropped because the map is at a limit.
+   */
   readonly writer: string | undefined
 }
 
@@ -31,7 +33,10 @@ export class Table<T> {
   readonly #store: EntryStore
   readonly #prefix: string
   readonly #schema: z.ZodType<T>
-  /** The valid rows of `#parsedEntries`. A balancer reads its drains for each server in each pass. */
+  /**
+   * A cache of the valid rows in `#parsedEntries`. It is needed because a balancer looks up drains for
+   * each server in each pass.
+   */
   #rows: ReadonlyMap<string, Row<T>> = new Map()
   #parsedEntries: readonly StateEntry[] | undefined
 
@@ -61,12 +66,17 @@ export class Table<T> {
     await this.#store.write(this.#prefix + name, JSON.stringify(value))
   }
 
-  /** Deletes a name as `set` writes one, also if this node knows no value for it. Never rejects. */
+  /**
+   * Deletes a row, even if this node has no value for it. The deletion is saved and replicated like a
+   * `set`. Never rejects.
+   */
   delete(name: string): Promise<void> {
     return this.#store.write(this.#prefix + name, undefined)
   }
 
-  /** Reports the writes of all nodes. @returns a function that removes the listener */
+  /**
+   * Calls the listener when any node changes this table. @returns a function that removes the listener
+   */
   onChange(listener: (changes: readonly RowChange<T>[]) => void): () => void {
     return this.#store.onChange(changes => {
       const own = changes

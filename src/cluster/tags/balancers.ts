@@ -23,7 +23,10 @@ export function traefikAgentsIn(serf: Pick<GossipBackend, 'members'>): string[] 
     .map(member => member.name)
 }
 
-/** Returns the names of the alive members that have `scale` for this service, or for any. This node can be one of them. */
+/**
+ * Returns the names of the alive members that have `scale` for `service`. Without `service`, any service
+ * with `scale` is enough. The result can include this node.
+ */
 export function hostsOf(serf: Pick<GossipBackend, 'members'>, service?: string): string[] {
   const isWanted = (name: string) => service === undefined || name === service
   return serf

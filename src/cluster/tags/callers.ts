@@ -8,12 +8,16 @@ const ENTRY = /(?:^|,)([\w-]+):(\d{1,9})(!?)(?=,|$)/g
 /** A balancer that can call the orchestrator of a pool. */
 export interface OrchestratorCaller {
   readonly name: string
-  /** The balancer with the lowest rank calls. Failed calls raise the rank. */
+  /** The balancer with the lowest rank calls the orchestrator. Failed calls raise a balancer's rank. */
   readonly rank: number
   readonly isCalling: boolean
 }
 
-/** Returns a tag such as `muster.calls=web:0!,api:1`. With `!`, a call is running. @param own by pool */
+/**
+ * Returns a tag such as `muster.calls=web:0!,api:1`, with this balancer's rank for each pool. `!` means
+ * that a call is running.
+ * @param own this balancer's rank and state, by the name of the pool
+ */
 export function callerTags(own: ReadonlyMap<string, OrchestratorCaller>): Tags {
   const entries = [...own].map(
     ([pool, { rank, isCalling }]) => `${pool}:${rank}${isCalling ? '!' : ''}`,

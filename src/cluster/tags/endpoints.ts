@@ -3,12 +3,12 @@
  *
  * - plain, as Serf users write it: `role=backend`, with optional `port`, `pool` and `weight`;
  * - Muster's: one tag for each pool, `pool.<name>=<port>[*<weight>][!|?]`. `+` separates several
- *   endpoints, and `!` means draining. `?` marks a container that only its labels have put into the
- *   pool, so the balancer may refuse it. The value is empty if all are down. Commas are not used,
+ *   endpoints, and `!` means draining. `?` marks a container that was found by its labels. The
+ *   balancer may refuse it. The value is empty if all endpoints are down. Commas are not used,
  *   because handler scripts read tags as `k=v,k=v`. A range such as `3000-3199*5!` stands for
  *   200 endpoints with the same weight and state.
  *
- * If a member has both forms, only Muster's counts. The plain one is then for other software.
+ * If a member has both forms, only Muster's form is read. The plain tags are left to other software.
  */
 import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
@@ -19,7 +19,10 @@ export interface Endpoint {
   readonly port: number
   /** Undefined means 1. */
   readonly weight: number | undefined
-  /** `plain`: the member has the tag `role=backend`, which does not tell the state. */
+  /**
+   * `plain`: the member only has Serf's tag `role=backend`, so it is not known whether the server is
+   * ready.
+   */
   readonly state: 'ready' | 'draining' | 'plain'
   readonly isLabeled?: boolean | undefined
 }
@@ -92,7 +95,10 @@ export function formatPoolTag(
   return texts.join('+')
 }
 
-/** Removes one endpoint from the value of a pool's tag, or a range if there are only ranges. */
+/**
+ * Shortens the value of a pool's tag by removing its last single endpoint. If the value has only ranges,
+ * removes the last range.
+ */
 export function shortenPoolTag(value: string): string {
   const texts = value.split('+')
   const single = texts.findLastIndex(text => !text.includes('-'))
@@ -126,7 +132,10 @@ function readPool(pool: string, value: string, countMax: number): EndpointReadin
   return { endpoints: [...byPort.values()].slice(0, countMax), refused }
 }
 
-/** Reads one endpoint, or a range. Returns at most one endpoint more than a member may have. */
+/**
+ * Parses one endpoint, or a range of ports. A long range is cut to `ENDPOINTS_PER_MEMBER_MAX + 1`
+ * endpoints, so that the caller still sees that it is too long.
+ */
 function readRange(pool: string, text: string): Endpoint[] | undefined {
   const match = ENDPOINTS.exec(text)
   if (match === null) return undefined

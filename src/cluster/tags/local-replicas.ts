@@ -1,8 +1,11 @@
-/** The things that hosts and balancers announce about replicas. `scale.ts` writes them into tags. This file imports nothing. */
+/**
+ * The types of the data that hosts and balancers announce about replicas. `scale.ts` writes the data
+ * into tags. This file imports nothing.
+ */
 
 /**
- * The reasons why a host starts no more replicas of a service. `hosts-missing`: the host has lost most other hosts,
- * and already carries twice its usual load.
+ * The reasons why a host starts no more replicas of a service. `hosts-missing`: most other hosts are
+ * missing, and this host already carries twice its usual load.
  */
 export const UNSCHEDULABLE_REASONS = [
   'full',
@@ -15,22 +18,30 @@ export type UnschedulableReason = (typeof UNSCHEDULABLE_REASONS)[number]
 
 /** The replicas of one service on one host, as the host announces them in its tag. */
 export interface LocalReplicas {
-  /** The limits in this host's settings. */
+  /** `scale.min` and `scale.max` in this host's settings. */
   readonly min: number
   readonly max: number
-  /** Undefined for a worker. */
+  /** The pool of the service. Undefined for a worker, which gets no requests. */
   readonly pool: string | undefined
   /** How many replicas the whole ring should run, as far as this host knows. */
   readonly desired: number
-  /** The replicas that are ready, and not draining. */
+  /** The number of replicas that are ready, and not draining. */
   readonly serving: number
-  /** The replicas that are starting, and are counted on. */
+  /** The number of replicas that are starting, and are expected to become ready. */
   readonly starting: number
-  /** The replicas that crash again and again, or start too slowly. The supervisor keeps trying. */
+  /**
+   * The number of replicas that keep crashing, or start too slowly. The supervisor keeps restarting
+   * them.
+   */
   readonly failed: number
-  /** The serving replicas that the host wants to drain. Other hosts do not count on them. */
+  /**
+   * The number of serving replicas that the host plans to drain. Other hosts treat them as already gone.
+   */
   readonly marked: number
-  /** 1 if the host can start more replicas now, else 0. The exact number would change with free memory. */
+  /**
+   * 1 if the host can start more replicas now, else 0. It is not an exact count, because a count would
+   * change whenever the free memory does.
+   */
   readonly capacity: number
   /** The reason why `capacity` is 0. */
   readonly unschedulable: UnschedulableReason | undefined
@@ -38,19 +49,33 @@ export interface LocalReplicas {
   readonly isDrained: boolean
   /** The host has missed a deploy. */
   readonly isOutdated: boolean
-  /** The number of the deploy whose version the host has. 0: its agent has just started, and has not told it. */
+  /**
+   * The number of the last deploy whose version this host has. 0: the agent has just started, and has
+   * not announced the number yet.
+   */
   readonly took: number
-  /** The replicas that are being drained or stopped. The scheduler sets it, for `muster drain`. */
+  /**
+   * The number of replicas that are being drained or stopped. The scheduler sets it, for `muster drain`.
+   */
   readonly stopping: number
   /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
   readonly megabytes: number
-  /** The requests that a replica works on at once, for balancers. 0: no limit. The scheduler sets it. */
+  /**
+   * The most requests that one replica handles at once. 0: no limit. The scheduler sets it, and
+   * balancers read it.
+   */
   readonly concurrency: number
   /** The host has just booted or woken up, and decides nothing yet. Its `desired` may be old. */
   readonly isSettling: boolean
-  /** The host has often been away lately, or its starts have failed. It is last in line. */
+  /**
+   * True if the host has often failed and returned lately, or its starts have failed. It is the last
+   * choice for new replicas.
+   */
   readonly isUnstable: boolean
-  /** True if no replica may move: the version of a deploy is not proved, or the receiver has been seen to come and go. */
+  /**
+   * True if this host forbids moving replicas between hosts. Either a deploy's new version has not
+   * passed its check yet, or the host that would get the replica keeps failing and returning.
+   */
   readonly vetoesMove: boolean
 }
 
@@ -91,10 +116,13 @@ export interface Peer {
   readonly balancer: BalancerAnnouncement | undefined
 }
 
-/** A balancer's announcement. */
+/** The data about replicas that a balancer announces in its tags. */
 export interface BalancerAnnouncement {
   /** The number of replicas that the traffic needs, by pool. */
   readonly wanted: ReadonlyMap<string, number>
-  /** True if all servers of a host are down on this balancer. `host:port` asks about one. Can be true for a wrong name. */
+  /**
+   * True if all servers of a host are down on this balancer. Pass `host:port` to ask about one server.
+   * False positives are possible, because the tag has only short hashes of the names.
+   */
   isDown(host: string): boolean
 }

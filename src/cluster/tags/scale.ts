@@ -1,4 +1,7 @@
-/** The tags by which hosts share the replicas of a service, and balancers say how many they want. */
+/**
+ * Reads and writes the tags about replicas. Hosts announce the replicas that they run, and balancers
+ * announce how many the traffic needs.
+ */
 import { createHash } from 'node:crypto'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import {
@@ -20,7 +23,10 @@ import {
 } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
-/** The numbers in a tag. Each is a letter and digits, and is left out if it is 0. Readers skip letters that they do not know. */
+/**
+ * The letter and the maximum of each number in a `scale.*` tag. For example, `r2` means `serving: 2`. A
+ * number that is 0 is left out. Readers skip unknown letters.
+ */
 const NUMBERS = {
   min: ['a', REPLICAS_MAX],
   max: ['b', REPLICAS_MAX],
@@ -44,7 +50,10 @@ const FLAGS = {
 } as const
 const UNSCHEDULABLE = 'x'
 
-/** The most lost hosts that fit into the tag. The others are replaced when gossip has noticed them. */
+/**
+ * The most hosts that a balancer lists as down in its tag. The replicas of further hosts are replaced
+ * only when gossip detects their failure.
+ */
 const DOWN_HOSTS_MAX = 16
 const HASH_LENGTH = 3
 
@@ -60,7 +69,10 @@ export function localReplicasTags(service: string, local: LocalReplicas): Tags {
   return { [localReplicasTag(service)]: [...numbers, ...flags, unschedulable, pool].join('') || 'a0' }
 }
 
-/** Writes local replicas for the answer to a query. The text has the form of their tag, with the pool's whole name. */
+/**
+ * Encodes local replicas for the answer to a query. The format is that of the `scale.*` tag, but the
+ * pool's name is never omitted.
+ */
 export function localReplicasText(local: LocalReplicas): string {
   return localReplicasTags('', local)[localReplicasTag('')] ?? ''
 }
@@ -81,8 +93,8 @@ export function localReplicasIn(tags: Tags): Map<string, LocalReplicas> {
 }
 
 /**
- * Returns the pools whose tag is empty, because no service for them is ready. A host that shares the replicas
- * of a pool needs none of its own. It counts only while one starts.
+ * Returns the pools for which the member has a service, but no ready server. A pool with `scale` is
+ * returned only while the member starts a replica, because it is normal for a host to run no replica.
  */
 export function unreadyPoolsIn(tags: Tags): string[] {
   const isIdle = (pool: string) =>
@@ -91,8 +103,9 @@ export function unreadyPoolsIn(tags: Tags): string[] {
 }
 
 /**
- * Maps each pool to the `concurrency` of its service. If hosts differ, the highest counts, and a host of the pool that
- * declares none lifts the limit. So no member can throttle the servers of another.
+ * Maps each pool to the `concurrency` of its service. If hosts announce different values, the highest
+ * wins. If any host of the pool announces none, the pool has no limit. So no member can throttle the
+ * servers of another member.
  */
 export function concurrenciesIn(members: readonly SerfMember[]): Map<string, number> {
   const found = new Map<string, number>()
@@ -128,22 +141,26 @@ function readLocalReplicas(service: string, value: string): LocalReplicas | unde
   }
 }
 
-/** Returns a balancer's tag such as `muster.wanted=web:5,api:2`. @param wanted by pool */
+/**
+ * Returns a balancer's tag such as `muster.wanted=web:5,api:2`.
+ * @param wanted the number of replicas that the traffic needs, by pool
+ */
 export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
   const value = [...wanted].map(([pool, count]) => `${pool}:${count}`).join(',')
   return value === '' ? {} : { [WANTED_TAG]: value }
 }
 
 /**
- * Returns a balancer's tag for what it has lost. It has short hashes, because names are long.
- * @param hosts whose servers are all down, or `host:port` for one server. The most important is first
+ * Returns the tag in which a balancer lists the hosts and servers that are down for it. The tag has
+ * short hashes, because names are long.
+ * @param hosts the most important first. `host` means all servers of a host, and `host:port` one server
  */
 export function downTags(hosts: readonly string[]): Tags {
   const hashes = hosts.slice(0, DOWN_HOSTS_MAX).map(host => shortHashOf(host))
   return hashes.length === 0 ? {} : { [DOWN_TAG]: hashes.join(',') }
 }
 
-/** Returns undefined if the member is no balancer. */
+/** Reads what a balancer announces about replicas. Returns undefined if the member is no balancer. */
 export function balancerViewIn(tags: Tags): BalancerAnnouncement | undefined {
   if (!isBalancer(tags)) return undefined
   const entries = [...(tags[WANTED_TAG] ?? '').matchAll(/(?:^|,)([\w-]+):(\d+)(?=,|$)/g)]
@@ -157,8 +174,9 @@ export function balancerViewIn(tags: Tags): BalancerAnnouncement | undefined {
 }
 
 /**
- * Returns a member as placement sees it. A leaving member counts as alive: its tags say that it is drained.
- * After a leave during a split, a member can seem to be leaving long after it has come back.
+ * Converts a member into the `Peer` that placement uses. The status `leaving` becomes `alive`, because
+ * after a leave during a network split, a member can keep that status long after it has come back. A
+ * member that really leaves says in its tags that it is drained.
  */
 export function peerOf({ name, status, tags }: SerfMember): Peer {
   return {

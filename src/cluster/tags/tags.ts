@@ -7,14 +7,23 @@ export type Tags = Readonly<Record<string, string>>
 
 /** The value of the tag `role` by which members find the balancers. */
 export const BALANCER_ROLE = 'balancer'
-/** The tag whose value changes with the host names that labels of this member's containers ask for. */
+/**
+ * The tag with the version of a member's label routes. It changes when the labels of the member's
+ * containers ask for other host names.
+ */
 export const ROUTES_TAG = 'muster.routes'
-/** The tag of an agent that is the main process of a container, so that its services end with it. */
+/** The tag that marks an agent as the main process of a container. Its services end when it ends. */
 export const CONTAINER_TAG = 'muster.container'
-/** The tag of a member from which Traefik fetches the ring's servers. Stopping services ask that member. */
+/**
+ * The tag that marks a member from which Traefik fetches the ring's servers. Before a service stops, its
+ * agent asks that member whether Traefik still uses the service.
+ */
 export const TRAEFIK_TAG = 'muster.traefik'
 
-/** A balancer's numbers of replicas, and the hosts that it has lost. `scale.ts` reads the values. */
+/**
+ * The tags in which a balancer announces how many replicas it needs, and which hosts are down for it.
+ * `scale.ts` reads the values.
+ */
 export const WANTED_TAG = 'muster.wanted'
 export const DOWN_TAG = 'muster.down'
 /** The digest of the member's shared state. Only a few members announce each digest. */
@@ -61,7 +70,10 @@ export function withoutScaleTags(tags: Tags): Tags {
   return Object.fromEntries(Object.entries(tags).filter(([key]) => !isAboutScale(key)))
 }
 
-/** True for a member that announces one server as Serf users do it. Any tag of a pool ends that. */
+/**
+ * True if the member announces one server in Serf's plain way: it has `role=backend`, and no `pool.*`
+ * tag.
+ */
 export function isPlainBackend(tags: Tags): boolean {
   return tags['role'] === 'backend' && poolsIn(tags).length === 0
 }
@@ -71,12 +83,12 @@ export function usesPortOfPool(tags: Tags): boolean {
   return isPlainBackend(tags) && tags['port'] === undefined
 }
 
-/** True also while the member's services are not ready. */
+/** True if the member's tags put it into a pool, even if none of its services is ready. */
 export function mayHaveServers(tags: Tags): boolean {
   return isPlainBackend(tags) || poolsIn(tags).length > 0
 }
 
-/** True if the member's servers end with its agent, because it is the main process of their container. */
+/** True if the member's agent is the main process of a container, so that its servers end with it. */
 export function isContainerAgent(tags: Tags): boolean {
   return CONTAINER_TAG in tags
 }

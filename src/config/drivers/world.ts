@@ -24,21 +24,26 @@ import {
 } from '../../base/tools/index.ts'
 import { readEnvFile } from '../../host/supervisor/index.ts'
 
-/** The agent's machine: files, names and addresses that the configuration needs. */
+/** The access to the host that the configuration needs: files, names and addresses. */
 export interface ConfigWorld {
   /** Reads a file or a pipe. @throws the system's error, or an error for a text above 4 MiB */
   readText(path: string): string
-  /** Reads a regular file that `user` can perhaps replace. It gives no more than that user may read. */
+  /**
+   * Reads a service's `env_file`, which must be a regular file. If somebody besides root could replace
+   * the file, it is read with the rights of `user`.
+   */
   readEnvFile(path: string, user: string | undefined): string
   /**
-   * Finds one of `users` who can change what `path` is, and the file or directory that allows it.
-   * Undefined also if the agent is not root.
+   * Finds a user among `users` who can modify or replace `path`.
+   * @returns that user, with the file or directory that the user can write. Undefined if there is no
+   * such user, or if the agent is not root
    */
   writerOf(path: string, users: readonly string[]): (PathEntry & { readonly user: string }) | undefined
   /** @throws the system's error */
   listFiles(path: string): string[]
   /**
-   * Lists the folders in `path`, with the beginnings of those `files` that they have.
+   * Lists the folders in `path`. In each folder, reads the first line of the named `files`, if they
+   * exist.
    * @throws the system's error if `path` itself cannot be read
    */
   readFolders(path: string, files: readonly string[]): Folder[]
@@ -46,9 +51,9 @@ export interface ConfigWorld {
   /** True for a regular file, or a link to one. */
   isFile(path: string): boolean
   hostName(): string
-  /** Undefined: there is no such network interface. */
+  /** Returns the IP addresses of a network interface, or undefined if there is no such interface. */
   addressesOf(networkInterface: string): readonly string[] | undefined
-  /** Lists the addresses of this host, for a sentence. */
+  /** Returns the addresses of this host as one text, for an error message. */
   ownAddressesText(): string
   /** Looks up a host name, as other programs of this host do. Undefined: it has no address. */
   ipOf(hostName: string): string | undefined
@@ -57,7 +62,7 @@ export interface ConfigWorld {
 
 export interface Folder {
   readonly name: string
-  /** By the file's name. */
+  /** The requested files that exist in this folder, by name. */
   readonly files: Readonly<Record<string, FileStart>>
   /** The system's errors, for the folder and its files. */
   readonly errors: readonly string[]
@@ -69,12 +74,17 @@ export interface FileStart {
   readonly isExecutable: boolean
 }
 
-/** `parseText` accepts at most 2^20 characters, with up to 4 bytes each. */
+/**
+ * The largest file that is read. `parseText` accepts at most 2^20 characters, with up to 4 bytes each.
+ */
 const TEXT_BYTES_MAX = 4 * 2 ** 20
 
 const LOOKUP_MS = 10_000
 
-/** Does not check the file's size first, because pipes and devices have none. */
+/**
+ * Reads a file up to `TEXT_BYTES_MAX`. Counts the bytes while it reads, because pipes and devices have
+ * no size.
+ */
 function readText(path: string): string {
   const file = openSync(path, 'r')
   try {
@@ -116,7 +126,7 @@ function readFolders(path: string, files: readonly string[]): Folder[] {
   })
 }
 
-/** A line that is longer than the kernel's limit for the first line of a script is cut. */
+/** The most bytes that are read of a file's first line. It is the kernel's limit for a `#!` line. */
 const LINE_BYTES_MAX = 256
 
 function readStart(path: string): FileStart {
@@ -151,7 +161,7 @@ function writerOf(path: string, users: readonly string[]): ReturnType<ConfigWorl
   return undefined
 }
 
-/** Node cannot look up a name synchronously. */
+/** Resolves a host name with `getent`, because Node has no synchronous lookup. Prefers IPv4. */
 function ipOf(hostName: string): string | undefined {
   try {
     const text = execFileSync('getent', ['ahosts', hostName], { encoding: 'utf8', timeout: LOOKUP_MS })

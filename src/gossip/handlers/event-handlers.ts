@@ -56,7 +56,9 @@ export class EventHandlers {
     for (const queue of this.#queues) queue.handle(event)
   }
 
-  /** Replaces the handlers. The old ones still run for the events in their queues. */
+  /**
+   * Replaces the handlers. The old handlers still run for the events that are already in their queues.
+   */
   replace(specs: readonly HandlerSpec[]): void {
     const oldQueues = this.#queues
     this.#queues = queuesFor(specs, this.#options, this.#allQueues())

@@ -1,5 +1,8 @@
 const LABEL_BYTES_MAX = 63 // the limit of DNS for each part between dots
-/** A DNS name has at most 255 bytes, and the node's name can take 100 of them. */
+/**
+ * The maximum length of a cluster's name. It is part of a DNS name of at most 255 bytes, of which the
+ * node's name can take 100.
+ */
 const CLUSTER_BYTES_MAX = 120
 
 /** Returns the DNS name of the service that all agents of a cluster offer. */

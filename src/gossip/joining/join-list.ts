@@ -52,7 +52,10 @@ export function isPeerJoined(
   return aliveNow.size > 0 && answer.aliveMembers.every(name => aliveNow.has(name))
 }
 
-/** @param self this node. Its address is used until `members` contains this node */
+/**
+ * Builds the `RingView` from a list of members.
+ * @param self this node. Its address is used as long as `members` does not contain this node
+ */
 export function ringView(
   members: readonly SerfMember[],
   self: Address & { readonly name: string },

@@ -5,7 +5,8 @@ import { isPeerJoined, type PeerAnswer, type RingView } from './join-list.ts'
 export interface Joinable {
   /**
    * Tries each address once.
-   * @returns how many answered, which ones if known, and the errors
+   * @returns the number of addresses that answered, these addresses if the backend reports them, and
+   *   the errors
    */
   join(addresses: readonly string[]): Promise<{
     contacted: number
@@ -36,8 +37,8 @@ const RETRY_MS_MIN = 100
  */
 const FAST_RETRY_MS_MAX = 1_000
 /**
- * After this time, a missing peer is tried less often. A restarting node is back within
- * minutes.
+ * How long a missing peer is retried quickly. After that, it is tried less often, because a restarting
+ * node would be back within minutes.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
 /** How often the join list is compared with the ring. */
@@ -216,7 +217,8 @@ class Joiner {
   }
 
   /**
-   * A factor from 0.75 to 1.25, so that agents that lose the same peer try at different times.
+   * Returns a random factor from 0.75 to 1.25, so that agents that lose the same peer retry at
+   * different times.
    */
   #jitter(): number {
     return 0.75 + this.#deps.random.float() / 2

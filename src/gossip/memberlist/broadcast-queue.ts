@@ -22,7 +22,7 @@ export function retransmitLimit(mult: number, members: number): number {
  * Messages that were sent less often come first, then longer ones, then newer ones.
  */
 export class BroadcastQueue {
-  /** Sorted. A packet takes the first messages that fit. */
+  /** The messages, in the order in which they are sent. A packet takes the first messages that fit. */
   #queue: Queued[] = []
   readonly #byKey = new Map<string, Queued>()
   #nextOrder = 0

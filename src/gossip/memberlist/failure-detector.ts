@@ -31,7 +31,9 @@ interface Probe {
   readonly ping: Ping
   readonly startedAtMs: number
   readonly deadlineMs: number
-  /** Ends the wait for a direct ack, then the whole probe. */
+  /**
+   * The timer of the current phase. It first ends the wait for a direct ack, and later the whole probe.
+   */
   timer: QueuedTimer | undefined
   hasAskedOthers: boolean
   hasSendFailed: boolean
@@ -41,11 +43,14 @@ interface Probe {
   hasStreamAck: boolean
 }
 
-/** When `sendUntilAcked` sends again. In a LAN, 95 % of acks arrive within 30 ms. */
+/**
+ * The times after the first packet at which `sendUntilAcked` repeats it. In a LAN, 95 % of acks arrive
+ * within 30 ms.
+ */
 const REPEAT_AFTER_MS = [30, 90, 200]
 /**
- * Limits the pings that wait for an ack. Otherwise, a peer that requests many indirect pings
- * could make this node flood another one.
+ * The maximum number of pings that wait for an ack. Without a limit, a peer that requests many indirect
+ * pings could make this node flood a third node.
  */
 const ACK_HANDLERS_MAX = 4096
 
@@ -89,7 +94,10 @@ export class FailureDetector {
     if (this.#probe?.ping.seqNo === seqNo) this.#probe.hasStreamAck = true
   }
 
-  /** If the member is being probed, others are asked at once to ping it. */
+  /**
+   * Handles a packet that could not be sent to `node`. If that member is being probed, starts the
+   * indirect pings at once.
+   */
   handleSendError(node: string, nowMs: number): void {
     const probe = this.#probe
     if (probe === undefined || probe.target.name !== node || probe.hasAskedOthers) return
@@ -179,7 +187,9 @@ export class FailureDetector {
     this.#sendPing(probe)
   }
 
-  /** Returns the member to probe next: first those whose names are in conflict. */
+  /**
+   * Returns the member to probe next. Members whose name is also claimed by another address come first.
+   */
   #nextTarget(nowMs: number): SwimEntry | undefined {
     const { table, conflictingNames } = this.#context
     const isTarget = (member: SwimEntry) => isUp(member) && !this.#membership.isLocal(member)

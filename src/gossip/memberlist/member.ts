@@ -20,7 +20,10 @@ export interface MemberInfo {
 export interface Member extends MemberInfo {
   readonly incarnation: number
   readonly state: MemberState
-  /** Measured with the clock of `Swim`, which stops while the process is suspended. */
+  /**
+   * The time of the last change of `state`, by the clock of `Swim`. That clock stops while the process
+   * is suspended.
+   */
   readonly stateChangedAtMs: number
 }
 
@@ -35,7 +38,10 @@ export interface SwimEntry extends Member {
   /** Undefined unless the state is `suspect`. */
   suspicion: Suspicion | undefined
   hasFailedLastProbe: boolean
-  /** An alive message with another address. It is applied if the next probe fails. */
+  /**
+   * An alive message that claims this member's name for another address. It is applied if the next
+   * probe fails.
+   */
   conflictingAlive: Alive | undefined
   setState(state: MemberState, nowMs: number): void
 }
@@ -69,12 +75,15 @@ export abstract class MemberInfoGetters {
   }
 }
 
-/** MetaMaxSize in Go's memberlist. */
+/** The maximum size of a member's metadata (MetaMaxSize in Go's memberlist). */
 export const META_BYTES_MAX = 512
-/** Limits the memory for each member. A DNS name has at most 253 characters. */
+/** The maximum length of a member's name, to limit memory. A DNS name has at most 253 characters. */
 export const NAME_LENGTH_MAX = 512
 
-/** `vsn[1]` is the highest protocol version that a member understands. */
+/**
+ * These functions check a member's features by `vsn[1]`, the highest protocol version that the member
+ * understands.
+ */
 export const answersStreamPings = (member: Member): boolean => member.vsn[1] >= 3
 export const sendsNacks = (member: Member): boolean => member.vsn[1] >= 4
 export const understandsCrc = (member: Member): boolean => member.vsn[1] >= 5

@@ -32,7 +32,9 @@ export interface SwimContext {
   readonly queue: BroadcastQueue
   readonly awareness: Awareness
   readonly timers: TimerQueue
-  /** Names that two addresses announce. The members with these names are probed next. */
+  /**
+   * The member names that are claimed by two addresses. The members with these names are probed next.
+   */
   readonly conflictingNames: Set<string>
   readonly encode: (message: PacketMessage) => Uint8Array
   /** Returns a shared object with the same fields, to save memory. */
@@ -46,7 +48,10 @@ const U32_MAX = 0xffff_ffff
 /** The fields that an alive message and an entry of a push/pull have in common. */
 type AliveFields = Omit<Alive, 'type' | 'node'>
 
-/** Applies messages about members. Refutes wrong ones about this node (SWIM §4.2). */
+/**
+ * Applies alive, suspect and dead messages to the member table. Refutes false messages about this node
+ * (SWIM §4.2).
+ */
 export class Membership {
   readonly #context: SwimContext
   readonly local: SwimEntry
@@ -266,8 +271,8 @@ export class Membership {
   }
 
   /**
-   * The timer is never due in the past, because `Swim` would then assume that the process was
-   * suspended.
+   * Sets the timer that declares a suspect dead. The timer is never set in the past, because `Swim`
+   * would then assume that the process was suspended.
    */
   #setSuspicionTimer(member: SwimEntry, suspicion: Suspicion, nowMs: number): void {
     const { timers, log } = this.#context
@@ -292,7 +297,10 @@ export class Membership {
   }
 }
 
-/** A node that leaves sends a `dead` message about itself, so `from` equals `node`. */
+/**
+ * Returns the message that says that a member has left. It is a `dead` message in which `from` equals
+ * `node`.
+ */
 export function leaveMessage({ name, incarnation }: Pick<Member, 'name' | 'incarnation'>): Dead {
   return { type: 'dead', incarnation, node: name, from: name }
 }

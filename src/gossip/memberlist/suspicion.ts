@@ -8,7 +8,10 @@ export interface SuspicionTimes {
   readonly confirmationsWanted: number
 }
 
-/** @param members size of the table, including this node and dead or left members */
+/**
+ * Calculates the minimum and maximum duration of a suspicion.
+ * @param members the size of the table, including this node and the members that are dead or have left
+ */
 export function suspicionTimes(
   members: number,
   config: { suspicionMult: number; suspicionMaxTimeoutMult: number; probeIntervalMs: number },
@@ -33,7 +36,10 @@ export class Suspicion {
   timer: QueuedTimer | undefined
   readonly #times: SuspicionTimes
   readonly #accuser: string
-  /** Undefined until the first confirmation, to save memory in the simulator. */
+  /**
+   * The members that have confirmed the suspicion. Undefined until the first confirmation, to save
+   * memory in the simulator.
+   */
   #confirmedBy: string[] | undefined
 
   constructor(accuser: string, times: SuspicionTimes, nowMs: number) {

@@ -7,9 +7,15 @@ import type { Timing } from './profiles.ts'
 export interface OutgoingPacket {
   readonly to: Address
   readonly parts: readonly Uint8Array[]
-  /** True if the packet gets a checksum. Old members do not understand it. */
+  /**
+   * True if the packet gets a checksum. Members with an old protocol version do not understand
+   * checksums.
+   */
   readonly crc: boolean
-  /** The receiver's name, if it is a member. For `Swim.handleSendError`. */
+  /**
+   * The receiver's name, if it is a member. The driver passes it to `Swim.handleSendError` if sending
+   * fails.
+   */
   readonly node?: string | undefined
 }
 
@@ -27,7 +33,7 @@ export type SwimEffect =
   | {
       readonly kind: 'push-pull'
       readonly peer: Address
-      /** False for the regular push/pull. */
+      /** True if this node joins the peer. False for the periodic push/pull. */
       readonly join: boolean
       readonly node: string | undefined
     }
@@ -44,8 +50,8 @@ export type SwimEffect =
       readonly payload: Uint8Array | undefined
     }
   /**
-   * `Memberlist.updateMeta` can resolve: the message with the new metadata was gossiped often
-   * enough or replaced by a newer one, or this node is alone or leaving.
+   * `Memberlist.updateMeta` can now resolve. Either the message with the new metadata was gossiped
+   * often enough, or a newer message has replaced it, or this node is alone or leaving.
    */
   | { readonly kind: 'announced'; readonly updateNumber: number }
   /** This node has left: its leave message was sent often enough. */
@@ -57,10 +63,13 @@ export type SwimEffect =
       readonly sentence: string
     }
 
-/** `leave`: the member has left or is dead. */
+/** How a member has changed. `leave` means that the member has left or is dead. */
 export type MemberChange = 'join' | 'leave' | 'update'
 
-/** Implemented by Serf, the layer above, which adds its data to messages. Must not throw. */
+/**
+ * The callbacks through which Serf, the layer above, adds its data to memberlist's messages. They must
+ * not throw.
+ */
 export interface Delegate {
   /** Returns data to send with every ack. Serf sends its network coordinate. */
   ackPayload(): Uint8Array | undefined

@@ -68,7 +68,10 @@ export class Swim {
   readonly #failureDetector: FailureDetector
   readonly #context: SwimContext
   #effects: SwimEffect[] = []
-  /** Grows by whole intervals, also after a time in which there was nothing to send. */
+  /**
+   * The time of the next gossip round. It always advances by whole gossip intervals, even after an idle
+   * period.
+   */
   #nextGossipAtMs: number
   #gossipTimer: QueuedTimer | undefined
   /** Time of the last call, by the clock of `Swim`. */
@@ -321,7 +324,7 @@ export class Swim {
     }
   }
 
-  /** A ping without a name is for any node. */
+  /** True if a ping is meant for this node. A ping without a name is meant for any node. */
   #mustAnswer({ node }: Ping): boolean {
     return node === '' || node === this.local.name
   }
@@ -347,7 +350,8 @@ export class Swim {
   }
 
   /**
-   * After a restart, this node does not know who pings it. It asks the peer for all members.
+   * Starts a push/pull with an unknown peer that has pinged this node. This happens after a restart,
+   * when this node has forgotten the members.
    */
   #askForMembers(node: string, peer: Address, atMs: number): void {
     const isTooSoon = atMs - this.#askedForMembersAtMs < ASK_INTERVAL_MS_MIN
@@ -400,9 +404,9 @@ export class Swim {
   }
 
   /**
-   * Gossips to random members, also to those that died lately, so that they can refute.
-   * Alive members come first: a message is sent only a few times, and dead ones do not pass
-   * it on.
+   * Gossips to random members. Recently dead members are included, so that they can refute their death.
+   * Alive members come first, because each message is sent only a few times, and dead members do not
+   * pass it on.
    */
   #gossip(atMs: number): void {
     const { gossipNodes, gossipToTheDeadMs } = this.#config
@@ -423,7 +427,10 @@ export class Swim {
   }
 }
 
-/** Prefers the address in the message, because NAT can have changed `from`. */
+/**
+ * Returns where to send the reply to a ping. Prefers the address in the message, because NAT can have
+ * changed `from`.
+ */
 function replyAddress({ sourceAddr, sourcePort = 0 }: PingSource, from: Address): Address {
   const ip = sourceAddr === undefined ? undefined : ipFromBytes(sourceAddr)
   return ip !== undefined && sourcePort > 0 ? { ip, port: sourcePort } : from

@@ -1,14 +1,22 @@
-/** Limits the memory, because senders can forge their addresses. */
+/**
+ * The maximum number of stored senders. It limits the memory, because senders can forge their
+ * addresses.
+ */
 const SENDERS_MAX = 64
 /** A sender is stored for this time after its last packet, and reported once in this time. */
 const WINDOW_MS = 10 * 60_000
 
-/** Senders that encrypt with an unknown key: they or this node have missed a key rotation. */
+/**
+ * Tracks the senders that encrypt with an unknown key. Either the sender or this node has missed a key
+ * rotation.
+ */
 export class UnknownKeySenders {
   readonly #senders = new Map<string, { lastAtMs: number; reportedAtMs: number; wasAsked: boolean }>()
 
   /**
-   * @param wasAsked this node has opened the connection. Such a sender is stored even if untrusted peers fill the list
+   * Records that `ip` has used an unknown key.
+   * @param wasAsked true if this node has opened the connection. Such senders have extra room in the
+   *   list, so forged addresses cannot keep them out
    * @returns true if the sender must be reported now
    */
   add(ip: string, nowMs: number, wasAsked = false): boolean {
@@ -24,7 +32,7 @@ export class UnknownKeySenders {
     return mustReport
   }
 
-  /** Call this after a packet of the sender was decrypted. */
+  /** Forgets a sender. Call this after one of its packets was decrypted successfully. */
   remove(ip: string): void {
     this.#senders.delete(ip)
   }

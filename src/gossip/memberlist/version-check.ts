@@ -33,7 +33,10 @@ export function incompatibilityError(
   return undefined
 }
 
-/** Stricter than Go's memberlist, which does not check `pCur` of an alive message. */
+/**
+ * True if the current protocol version is between the minimum and the maximum. This is stricter than
+ * Go's memberlist, which does not check `pCur` of an alive message.
+ */
 export function areValidVersions([pMin, pMax, pCur]: Versions): boolean {
   return pMin > 0 && pMin <= pCur && pCur <= pMax
 }

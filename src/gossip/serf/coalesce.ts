@@ -80,7 +80,10 @@ class Batcher<T extends SerfEvent> {
 
 class LatestMemberEvents implements EventBuffer<MemberEvent> {
   readonly #latest = new Map<string, { kind: MemberEventKind; member: SerfMember }>()
-  /** Each member's last delivered kind of event. It is not repeated, except for updates. */
+  /**
+   * The kind of the last delivered event for each member. The same kind is not delivered twice in a
+   * row, except `member-update`.
+   */
   readonly #delivered = new Map<string, MemberEventKind>()
 
   add(event: MemberEvent): void {
@@ -100,7 +103,10 @@ class LatestMemberEvents implements EventBuffer<MemberEvent> {
   }
 }
 
-/** Keeps all events in their order, except a failure that turns out to be a leave. */
+/**
+ * Keeps all member events in their order. Drops only a `member-failed` that is followed by the member's
+ * `member-leave`.
+ */
 class AllMemberEvents implements EventBuffer<MemberEvent> {
   /** Successive events of one kind are combined, unless they are about the same member. */
   #events: { readonly kind: MemberEventKind; readonly members: Map<string, SerfMember> }[] = []
@@ -121,7 +127,10 @@ class AllMemberEvents implements EventBuffer<MemberEvent> {
     return events.map(({ kind, members }) => ({ kind, members: [...members.values()] }))
   }
 
-  /** A leaving member can look failed until its leave message arrives. Drops that failure. */
+  /**
+   * Drops the member's last event if it is `member-failed`. A leaving member can look failed until its
+   * leave message arrives.
+   */
   #dropFailure(name: string): void {
     const latest = this.#events.findLast(({ members }) => members.has(name))
     if (latest?.kind === 'member-failed') latest.members.delete(name)

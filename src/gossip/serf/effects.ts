@@ -39,8 +39,8 @@ export type SerfEffect =
    */
   | { readonly kind: 'join-failed-member'; readonly address: string }
   /**
-   * Ping a failed member, and join it if it answers. This costs less, so it is done more
-   * often.
+   * Ping a failed member, and join it if it answers. A ping is cheaper than `join-failed-member`, so it
+   * is done more often.
    */
   | { readonly kind: 'ping-failed-member'; readonly node: string; readonly to: Address }
   /** Give an answer to the caller of `query`. */

@@ -43,7 +43,7 @@ export function matchesFilter({ kind, name }: EventFilter, event: HandledEvent):
   return name === '' || ('name' in event && event.name === name)
 }
 
-/** Only filters for user events and queries can have a name after a colon. */
+/** Parses one filter. Only filters for user events and queries can have a name after a colon. */
 function parseFilter(text: string): EventFilter {
   const colon = /^(user|query):/.test(text) ? text.indexOf(':') : text.length
   const filter = { kind: text.slice(0, colon), name: text.slice(colon + 1) }

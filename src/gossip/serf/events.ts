@@ -12,7 +12,10 @@ export const MEMBER_EVENT_KINDS = [
 
 export type MemberEventKind = (typeof MEMBER_EVENT_KINDS)[number]
 
-/** One member has changed or, if events are coalesced, several members in the same way. */
+/**
+ * An event about one member. A coalesced event can list several members that have changed in the same
+ * way.
+ */
 export interface MemberEvent {
   readonly kind: MemberEventKind
   readonly members: readonly SerfMember[]
@@ -35,7 +38,7 @@ export interface QueryEvent {
   readonly id: number
   /** The name of the node that has sent the query. Empty if unknown. */
   readonly sourceNode: string
-  /** At this `clock.nowMs()`, the sender stops accepting responses. */
+  /** The time, by `clock.nowMs()`, at which the sender stops accepting responses. */
   readonly deadlineMs: number
   /**
    * Sends this node's response to the query. A node can respond once, before the deadline.

@@ -21,7 +21,10 @@ export type SerfAlert =
     }
   /** A node encrypts its messages with a key that this node does not have. */
   | { readonly code: 'key-mismatch'; readonly ip: string; readonly member: string | undefined }
-  /** An address sends what this node cannot decrypt. Anybody can, and can forge the address. */
+  /**
+   * This node cannot decrypt the packets from `ip`. Anybody can send such packets, and can forge the
+   * sender's address.
+   */
   | { readonly code: 'untrusted-packets'; readonly ip: string }
   /** This node's Serf agent does not answer. The last known members stay in use. */
   | { readonly code: 'serf-silent'; readonly address: string }
@@ -40,11 +43,17 @@ export interface GossipBackend extends AsyncDisposable {
   tags(): Record<string, string>
   stats(): Record<string, string>
   alerts(): SerfAlert[]
-  /** Errors of the listener are logged. @returns a function that removes the listener */
+  /**
+   * Calls the listener for each event. Errors of the listener are logged.
+   * @returns a function that removes the listener
+   */
   onEvent(listener: (event: SerfEvent) => void): () => void
   /** Calls the listener when `members()` changes. */
   onChange(listener: () => void): () => void
-  /** The result lists the addresses that failed. @throws SerfStateError after leave or stop */
+  /**
+   * Joins the ring through these addresses. The result lists the addresses that failed.
+   * @throws SerfStateError after leave or stop
+   */
   join(addresses: readonly string[], options?: JoinOptions): Promise<JoinResult>
   /** Leaves gracefully, so that this node counts as left, not failed. */
   leave(options?: DirectOptions): Promise<void>
@@ -84,7 +93,9 @@ export interface QueryParams extends DirectOptions {
   readonly wantAck?: boolean
   /** How many other members should relay each response, 0 to 255. Default 0. */
   readonly relayFactor?: number
-  /** Default, also for 0: gossip interval × 16 × ceil(log10(members + 1)). */
+  /**
+   * How long to wait for answers. If undefined or 0: gossip interval × 16 × ceil(log10(members + 1)).
+   */
   readonly timeoutMs?: number
 }
 

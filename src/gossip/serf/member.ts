@@ -1,7 +1,10 @@
 import type { LTime } from './lamport.ts'
 import type { Tags } from './tags.ts'
 
-/** The order is fixed, because gossip sends a status as its index in this list. */
+/**
+ * All statuses of a member. The order is fixed, because gossip sends a status as its index in this
+ * list.
+ */
 export const STATUSES = ['none', 'alive', 'leaving', 'left', 'failed'] as const
 
 export type MemberStatus = (typeof STATUSES)[number]
@@ -26,10 +29,11 @@ export interface SerfMember {
   /** Lamport time of the newest join or leave message about the member. */
   readonly statusLTime: LTime
   /**
-   * Time at which the member failed or left (`clock.nowMs()`). 0 if neither, or if unknown.
+   * The time at which the member failed or left, by `clock.nowMs()`. 0 if it has neither failed nor
+   * left, or if the time is unknown.
    */
   readonly goneAtMs: number
-  /** How often the member has failed recently. Undefined if at most once. */
+  /** How often the member has failed recently. Undefined unless it has failed at least twice. */
   readonly flaps?: number | undefined
   /** True if a flapping member is back, but still has the status `failed` for some time. */
   readonly isHeld?: boolean | undefined

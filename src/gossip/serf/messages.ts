@@ -55,10 +55,14 @@ const recentEvents = list(
   ),
 )
 
-/** The order is fixed, because the first byte of a message is its index here. */
+/**
+ * The wire types of Serf's messages. The order is fixed, because the first byte of a message is its
+ * index here.
+ */
 const MESSAGES = {
   /**
-   * `node` leaves or is forced to. With `prune`, members delete this node from their lists.
+   * The member `node` leaves, or is forced to leave. With `prune`, the receivers also delete it from
+   * their member lists.
    */
   leave: record({ ltime: ['LTime', lamportTime], node: ['Node', text], prune: ['Prune', bool] }),
   join: record({ ltime: ['LTime', lamportTime], node: ['Node', text] }),
@@ -132,7 +136,7 @@ type Messages = {
     (T extends 'relay' ? { readonly inner: Uint8Array } : unknown)
 }
 export type SerfMessage = Messages[keyof Messages]
-/** Says that a member joins or leaves. Intent is Serf's term. */
+/** A message that says that a member joins or leaves. Serf calls such a message an intent. */
 export type Intent = Messages['join' | 'leave']
 export type UserEventMessage = Messages['userEvent']
 export type QueryMessage = Messages['query']

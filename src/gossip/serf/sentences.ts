@@ -1,4 +1,4 @@
-/** The alerts of gossip, with their words. */
+/** The alerts of gossip, with their titles and sentences. */
 import { type AlertTypes, has, ifKnown, NO_ANSWER, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 

@@ -20,13 +20,14 @@ export class TagsTooLargeError extends MusterError {
 }
 
 /**
- * First byte of encoded tags. Without this byte, Meta is the text of the tag `role`, as in
- * Serf before protocol 3.
+ * The first byte of encoded tags. If a member's Meta starts with another byte, all of Meta is the value
+ * of the tag `role`, as in Serf before protocol 3.
  */
 const TAGS_MAGIC = 0xff
 
 /**
- * Returns '' if the tag is missing. `hasOwn` excludes inherited names such as `constructor`.
+ * Returns the value of a tag, or '' if the tag is missing. `hasOwn` excludes inherited names such as
+ * `constructor`.
  */
 export function tagValue(tags: Tags, name: string): string {
   return Object.hasOwn(tags, name) ? (tags[name] ?? '') : ''
@@ -40,9 +41,8 @@ export function encodeTags(tags: Tags): Uint8Array {
 }
 
 /**
- * Decodes the tags in a member's Meta. If Meta is malformed, returns no tags. Unlike Serf,
- * does not keep the tags before the error, because some tags alone could describe a wrong
- * endpoint.
+ * Decodes the tags in a member's Meta. If Meta is malformed, returns no tags at all. Serf keeps the
+ * tags that come before the error, but an incomplete set of tags could describe a wrong endpoint.
  */
 export function decodeTags(meta: Uint8Array): { readonly tags: Tags; readonly isValid: boolean } {
   if (meta[0] !== TAGS_MAGIC) return { tags: { role: Buffer.from(meta).toString() }, isValid: true }

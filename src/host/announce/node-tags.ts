@@ -59,10 +59,10 @@ export class NodeTags {
   readonly #withdrawn = new Map<string, string>()
   /** Maps the name of a service that is being stopped, but still takes new requests, to its `Instance.id`. */
   readonly #undrained = new Map<string, string>()
-  /** Ready servers in containers that others have started. */
+  /** The ready endpoints of labeled containers, which Muster has not started itself. */
   #containers: readonly ServiceEndpoint[] = []
   #routes: string | undefined
-  /** The tags about replicas, by the part of the agent that has set them. */
+  /** The tags about replicas, grouped by the part of the agent that has set them with `setScaleTags`. */
   readonly #scaleTags = new Map<string, Tags>()
   #announcedScaleJson = '{}'
   #serf: GossipBackend | undefined
@@ -81,8 +81,8 @@ export class NodeTags {
   }
 
   /**
-   * Returns all current tags, also of services that still run with an old configuration. Leaves
-   * out endpoints that do not fit, and logs that once.
+   * Returns all current tags, including those of services that still run with an old configuration.
+   * Endpoints that do not fit into the tags are left out, with one warning in the log.
    */
   all(): Record<string, string> {
     const configured = endpointsOf(this.#specs)
@@ -122,8 +122,10 @@ export class NodeTags {
   }
 
   /**
-   * @param routes changes with the containers, so that balancers ask for them
-   * @returns the containers for which the tags have no room
+   * Announces the endpoints of labeled containers, which Muster has not started itself.
+   * @param routes the value of `ROUTES_TAG`. It changes with the containers, so that balancers fetch
+   *   their routes again
+   * @returns the containers that do not fit into the tags
    */
   setContainers(containers: readonly ServiceEndpoint[], routes?: string): ServiceEndpoint[] {
     this.#containers = containers
@@ -134,15 +136,19 @@ export class NodeTags {
   }
 
   /**
-   * Replaces the tags that one part of the agent has made with `scale.ts`. A change also goes directly to
-   * the hosts that share replicas, because gossip is slow when all have news.
+   * Replaces the tags about replicas that one part of the agent has built with `scale.ts`. A change is
+   * also sent directly to the hosts that share replicas, because gossip is slow when many members change
+   * their tags at once.
    */
   setScaleTags(part: string, tags: Tags): void {
     this.#scaleTags.set(part, tags)
     void this.announce()
   }
 
-  /** Returns how many replicas of one service the tags can list. All services with `scale` get the same room. */
+  /**
+   * Returns how many replicas of one service fit into the tags. The free bytes are split equally among
+   * the services with `scale`.
+   */
   replicasMax(): number {
     const others = this.#specs.filter(
       ({ scale, hasAutoPort }) => scale === undefined && hasAutoPort === true,
@@ -160,7 +166,7 @@ export class NodeTags {
     void this.announce()
   }
 
-  /** Announces a service that is being stopped as ready, until the next `drain`. */
+  /** Announces a stopping service as ready again, until the next `drain`. */
   undrain(service: string, instanceId: string): void {
     this.#undrained.set(service, instanceId)
     void this.announce()
@@ -242,7 +248,10 @@ export class NodeTags {
     return this.#doFitWith(tags, []) ? tags : needed
   }
 
-  /** Returns the tags with the parts about replicas that fit. The local replicas come first, because they are set first. Logs once that a part is left out. */
+  /**
+   * Returns the node's own tags, plus each group of `#scaleTags` that still fits. The tags of the local
+   * replicas have priority, because they are set first. Warns once if a group is left out.
+   */
   #withFittingScaleTags(): Tags {
     let tags: Tags = { ...this.#ownTags, ...(this.#deps.feedsTraefik && { [TRAEFIK_TAG]: '1' }) }
     for (const part of this.#scaleTags.values()) {
@@ -292,15 +301,19 @@ export class NodeTags {
 
 /** The tags reserve bytes for this many endpoints of a pool whose ports are written as ranges. */
 const RANGES_MIN = 8
-/** The length of `+20001!`, of a long tag `scale.<name>`, and of what a balancer usually says about replicas. */
+/**
+ * Estimated sizes in the tags: an endpoint such as `+20001!`, a long tag `scale.<name>`, and a
+ * balancer's usual tags about replicas.
+ */
 const ENDPOINT_BYTES = 7
 const LOCAL_REPLICAS_BYTES = 40
 const BALANCER_BYTES = 80
 
 /**
- * Checks that the tags fit into 512 bytes even when all services drain, which makes the tags
- * longest. Otherwise, balancers would not see all servers. Of a pool with more than 32 endpoints,
- * only a few are counted: the tag has ranges, and its length depends on which endpoints are ready.
+ * Checks that the tags fit into 512 bytes even when all services drain, which makes the tags longest.
+ * Otherwise, balancers would not see all servers. For a pool with more than 32 endpoints, only
+ * `RANGES_MIN` endpoints are counted: its tag uses port ranges, so its length depends on which endpoints
+ * are ready.
  * @throws TagsTooLargeError
  */
 export function assertTagsFit(
@@ -320,7 +333,10 @@ export function assertTagsFit(
   }
 }
 
-/** Returns the longest tags that these services can need. A service with `scale` counts with its tag `scale.<name>` and two endpoints. */
+/**
+ * Returns the longest tags that these services can need. For a service with `scale`, it reserves the tag
+ * `scale.<name>` and two endpoints.
+ */
 function longestTags(
   ownTags: Tags,
   services: readonly ServiceSpec[],

@@ -8,21 +8,29 @@ import {
 } from '../../base/tools/index.ts'
 import type { LogLine, LogSink, LogSource, Rejected, SourcePage } from './sink.ts'
 
-/** Says which log goes where. */
+/** The options of `copyLog`: which log is copied to which sink, and how. */
 export interface LogCopy<Line extends LogLine = LogLine> {
   readonly source: LogSource<Line>
   readonly sink: LogSink<Line>
   /** The position at which the copy begins, as `LogSource.read` takes it. */
   readonly after: string
-  /** Keeps the position for the next agent, when the sink has the lines before it. It must not reject. */
+  /**
+   * Saves the position for the next agent. Called after the sink has confirmed all lines before that
+   * position. It must not reject.
+   */
   readonly savePosition?: (position: string) => Promise<void>
-  /** The listener for each attempt to copy a page, also an empty one. */
+  /** Called after each attempt to copy a page, even if the page was empty. */
   readonly onAttempt: (attempt: CopyAttempt) => void
-  /** Spreads the pauses after failures, so that many hosts do not come back to a sink at once. */
+  /**
+   * Adds jitter to the pauses after failures, so that many hosts do not retry a sink at the same moment.
+   */
   readonly random?: Random
-  /** The time for one write. Default: 10 s. */
+  /** The timeout of one write. Default: 10 s. */
   readonly writeMsMax?: number
-  /** Ends the time for the remaining lines after the stop. Default: they get a second. */
+  /**
+   * After the stop, the remaining lines are still copied until this signal aborts. Default: for one
+   * second.
+   */
   readonly timeUp?: AbortSignal
 }
 
@@ -34,7 +42,7 @@ const POLL_MS = 250
 const RETRY = { minMs: 500, maxMs: 5_000 }
 const WRITE_MS_MAX = 10_000
 const LAST_LINES_MS = 1_000
-/** After the stop, a sink that is down gets so many attempts, in two seconds. */
+/** After the stop, a failing sink is tried this many times, which takes two seconds. */
 const LAST_ATTEMPTS = 8
 
 /**
@@ -122,7 +130,10 @@ class Deadline implements Disposable {
     else stop.addEventListener('abort', this.#onStop)
   }
 
-  /** Runs a write with a timeout. After the stop, the call ends in time even if the write ignores its signal, as a write to a disk that hangs does. */
+  /**
+   * Runs a write with a timeout. After the stop, this call rejects at the deadline even if the write
+   * ignores its signal, for example on a hanging disk.
+   */
   async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()
     const { signal } = (this.#write = new AbortController())

@@ -4,8 +4,9 @@ import type { LogRecord, RequestFields } from './record.ts'
 const LEVELS = ['emergency', 'alert', 'critical', 'error', 'warning', 'notice', 'info', 'debug']
 
 /**
- * Returns a record with the fields of the Elastic Common Schema, for `JSON.stringify`. The set of fields is
- * fixed. A service's JSON line stays text in `message`, because its fields would collide with those of others.
+ * Converts a record to the Elastic Common Schema, for `JSON.stringify`. The set of fields is fixed. If a
+ * service logs JSON, that JSON stays a string in `message`, because its fields could collide with those
+ * of other services.
  */
 export function toEcs(record: LogRecord) {
   const { request, event, instance, severity, lostBytes } = record

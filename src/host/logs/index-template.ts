@@ -39,7 +39,8 @@ const MAPPINGS = {
 }
 
 /**
- * Returns the index of a line. An `_id` is unique only in one index, so the date is that of the line, in UTC.
+ * Returns the name of the index for a line. The date in it is the line's own date, in UTC. So a line
+ * that is sent twice goes to the same index, where its `_id` prevents a duplicate.
  * @param index the setting, such as `muster-%Y.%m.%d`
  */
 export function indexAt(index: string, atMs: number): string {
@@ -48,8 +49,9 @@ export function indexAt(index: string, atMs: number): string {
 }
 
 /**
- * Returns the template for the setting `index`. It has the lowest priority, so each other template wins. The year
- * is `2*`, because `logs-*` would also match the indices of other programs.
+ * Returns the index template for the setting `index`. It has the lowest priority, so any other template
+ * wins. In its pattern, `%Y` becomes `2*` and not `*`, because `logs-*` would also match the indices of
+ * other programs.
  */
 export function indexTemplate(index: string) {
   const pattern = index.replaceAll('%Y', '2*').replaceAll(/%[md]/g, '*')

@@ -2,7 +2,9 @@ import type { LogLine, LogSource, SourcePage } from './sink.ts'
 
 const CHARACTERS_MAX = 2 ** 20
 
-/** A log without a file, for one reader. It keeps lines until the reader has gone past them. */
+/**
+ * An in-memory log for a single reader. It keeps each line until the reader asks for a later position.
+ */
 export class MemoryLog implements LogSource {
   readonly #lines: LogLine[] = []
   /** The position of the first line: the number of lines before it. */

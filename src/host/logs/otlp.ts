@@ -22,7 +22,11 @@ export function toOtlp(records: readonly LogRecord[]) {
   return { resourceLogs: [...logs.values()].map(resourceLogs) }
 }
 
-/** Returns an id of its own for each log. Loki makes a stream for each instance, and refuses lines far behind the newest of a stream. */
+/**
+ * Returns a `service.instance.id` that is unique for each log. Loki creates one stream per id, and
+ * refuses lines that are much older than the newest line of their stream. So logs must not share a
+ * stream.
+ */
 function instanceId({ host, dataset, service, instance }: LogRecord): string {
   return `${host}/${instance ?? (dataset === 'service' ? service : dataset)}`
 }

@@ -1,22 +1,28 @@
 import type { LogLine } from './sink.ts'
 
-/** A line, or a stack trace, with all that a central place needs to know about it. */
+/** A log line or a whole stack trace, with the metadata that a central log server needs. */
 export interface LogRecord extends LogLine {
   /** `HOST/LOG/GENERATION/OFFSET`, at most 512 bytes. A record that is sent again has the same id, time and text. */
   readonly id: string
   /** The name of the node. */
   readonly host: string
-  /** `gap`: the record says that lines are lost, and how many bytes. */
+  /**
+   * The kind of log that the record comes from. A `gap` record reports that lines are lost, and how many
+   * bytes.
+   */
   readonly dataset: 'service' | 'access' | 'history' | 'agent' | 'gap'
   /** The service as `muster.yaml` names it. `haproxy` for requests, and `muster` for the history and the agent's log. */
   readonly service: string
   /** The replica, such as `web.2`. Undefined if it has the name of the service. */
   readonly instance?: string | undefined
-  /** Sorts the records of one log. Many of them share a time. */
+  /** The record's position in its log. Use it for sorting, because many records have the same time. */
   readonly offset: number
-  /** The fields of a request. Only a line of `access` in Muster's format has them. */
+  /** The fields of an HTTP request. Set only for lines of the access log that are in Muster's format. */
   readonly request?: RequestFields | undefined
-  /** The event of a record in `history`. `json` is the whole record of the event log, and `text` its sentence. */
+  /**
+   * Set for records of the dataset `history`. `json` is the whole entry of the event log. The record's
+   * `text` describes the event in a sentence.
+   */
   readonly event?: { readonly kind: string; readonly json: string } | undefined
   /** The size of a `gap`, if it is known. */
   readonly lostBytes?: number | undefined
@@ -35,7 +41,10 @@ export interface RequestFields {
   readonly ms: number
   readonly pool: string
   readonly server?: string | undefined
-  /** The server's `ip:port`. After a long outage, only this is sure. */
+  /**
+   * The server's `ip:port`. If the line is shipped after a long outage, this is more reliable than
+   * `server`.
+   */
   readonly address?: string | undefined
   /** HAProxy's termination state, if the request has ended early. */
   readonly ending?: string | undefined
@@ -49,14 +58,17 @@ export interface SinkStatus {
   readonly target: string
   /** The bytes in this host's logs that the sink has not confirmed. */
   readonly behindBytes: number
-  /** The age of the oldest such line. 0 if there is none. */
+  /** The age of the oldest line that the sink has not confirmed. 0 if there is none. */
   readonly behindMs: number
   readonly shippedRecords: number
-  /** Lines that were deleted before the sink had them. */
+  /** The bytes of the lines that were deleted before the sink received them. */
   readonly lostBytes: number
   /** The number of times that a log was found emptied or shortened. Lines may be lost then. */
   readonly gapsWithoutSize?: number | undefined
-  /** Records that the sink has refused for good, with its words about the last one. */
+  /**
+   * The number of records that the sink has rejected permanently, with the reason and the age of the
+   * last rejection.
+   */
   readonly rejected?:
     | { readonly records: number; readonly reason: string; readonly agoMs: number }
     | undefined

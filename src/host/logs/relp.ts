@@ -8,10 +8,16 @@ const ANSWER_BYTES_MAX = 4_096
 /** The number, the command and the length of the data. Without data, a newline follows at once. */
 const HEADER = /(\d{1,9}) ([a-z]{1,32}) (\d{1,9})(?: |(?=\n))/y
 const HEADER_LENGTH_MAX = 53
-/** The message number at which a new session begins, long before the nine digits wrap around. */
+/**
+ * At this message number, the client starts a new session. That is long before RELP's nine-digit numbers
+ * wrap around.
+ */
 const NUMBER_MAX = 900_000_000
 
-/** A server has made a mistake, or has refused. The message follows its address in a sentence. */
+/**
+ * The server has broken the protocol, or has refused a message. The error message is written to follow
+ * the server's address, as in "has closed the connection".
+ */
 export class RelpError extends Error {}
 
 export class RelpSession {
@@ -19,7 +25,9 @@ export class RelpSession {
   #sent = 0
   #number = 0
   readonly #unanswered = new Set<number>()
-  /** The beginning of an answer. One character is one byte. */
+  /**
+   * The received part of an incomplete answer. It is decoded as latin1, so one character is one byte.
+   */
   #rest = ''
 
   /** True if the server has confirmed all that it was given. */
@@ -31,7 +39,7 @@ export class RelpSession {
     return this.#number > NUMBER_MAX
   }
 
-  /** @returns the text to send. Messages may follow when it is confirmed */
+  /** Returns the frame that opens the session. Call `send` only after the server has confirmed it. */
   open(): string {
     return this.#frame('open', OFFERS)
   }
@@ -68,7 +76,10 @@ export class RelpSession {
     return `${this.#number} ${command} ${Buffer.byteLength(data)} ${data}\n`
   }
 
-  /** @returns the end of the answer. Undefined if a part of it is still missing */
+  /**
+   * Parses the server's answer at `start`, and marks its message as confirmed.
+   * @returns the index after the answer, or undefined if the answer is incomplete
+   */
   #read(text: string, start: number): number | undefined {
     HEADER.lastIndex = start
     const [header, number, command, length] = HEADER.exec(text) ?? []

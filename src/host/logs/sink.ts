@@ -15,11 +15,11 @@ export interface LogSink<Line extends LogLine = LogLine> {
   /** The target, as the settings name it: `syslog`, or a path. */
   readonly name: string
   /**
-   * Resolves when the target has all lines.
-   * @param signal aborted when the time is up. Its reason says so
-   * @returns the lines that the target will never take. They do not come again
-   * @throws if the target may lack a line. All lines then come again, so some can arrive twice. The message is a part
-   * of a sentence, with the target's own words
+   * Sends lines, and resolves when the target has received all of them.
+   * @param signal aborts on a timeout, with a reason that says so
+   * @returns how many lines the target has rejected permanently. These lines are not sent again
+   * @throws if any line may not have arrived. All lines are then sent again, so some can arrive twice.
+   *   The error message is a sentence fragment that quotes the target's error
    */
   write(lines: readonly Line[], signal: AbortSignal): Promise<Rejected | void>
   /** Closes its connection. No `write` follows. */
@@ -28,13 +28,16 @@ export interface LogSink<Line extends LogLine = LogLine> {
 
 export interface Rejected {
   readonly count: number
-  /** The target's words about one of them. */
+  /** The target's error message for one of the rejected lines. */
   readonly reason: string
 }
 
 /** A log that is read page by page. */
 export interface LogSource<Line extends LogLine = LogLine> {
-  /** @param after `next` of an earlier page. Empty: the oldest line */
+  /**
+   * Reads one page.
+   * @param after the `next` of an earlier page. An empty string starts at the oldest line
+   */
   read(after: string): SourcePage<Line> | Promise<SourcePage<Line>>
 }
 

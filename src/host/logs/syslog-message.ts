@@ -6,14 +6,26 @@ const INFORMATION = 6
 const LOCAL0 = 16
 /** The maximum size of a message. By default, rsyslog cuts a message at 8,096 bytes. */
 const MESSAGE_BYTES_MAX = 8_000
-/** Room for the name of the fields, ` part="100/100"`, and the characters around them. */
+/**
+ * The bytes reserved in each message for `FIELDS_NAME`, ` part="100/100"`, and the punctuation around
+ * them.
+ */
 const FRAME_BYTES = 40
-/** With these limits, the fields leave more than 1,000 bytes of each message for the text. */
+/**
+ * The size limits of one structured data field, and of the id. They leave more than 1,000 bytes of each
+ * message for the text.
+ */
 const FIELD_BYTES_MAX = 256
 const ID_BYTES_MAX = 512
-/** The name of the structured data. Muster has no enterprise number. RFC 5612 reserves this one for examples. */
+/**
+ * The id of the structured data. Muster has no IANA enterprise number, so it uses 32473, which RFC 5612
+ * reserves for examples.
+ */
 const FIELDS_NAME = 'muster@32473'
-/** The bytes that a control character counts for. rsyslog writes a tab as `#011`, and then cuts what is too long. */
+/**
+ * The size that is assumed for a control character. rsyslog expands a tab to `#011`, and then truncates
+ * a message that is too long.
+ */
 const ESCAPE_BYTES = 4
 
 /** @param facility 0 to 23 */
@@ -22,8 +34,9 @@ export function priorityOf(facility: number, { severity = INFORMATION }: LogLine
 }
 
 /**
- * Splits a text between characters. Tabs and newlines stay, so a stack trace keeps its form. Other control
- * characters become `#000` to `#177`, as in rsyslog: many servers end a message at a NUL.
+ * Splits a text into pieces of at most `bytesMax`, never inside a character. Tabs and newlines stay, so
+ * a stack trace keeps its form. Other control characters are escaped as `#000` to `#177`, as in rsyslog,
+ * because many servers end a message at a NUL.
  */
 export function piecesOf(text: string, bytesMax: number): string[] {
   const safe = text.replace(/[^\t\n -~\x80-\uffff]/g, escapeControl)
@@ -43,7 +56,10 @@ export function piecesOf(text: string, bytesMax: number): string[] {
   return [...pieces, safe.slice(start)]
 }
 
-/** Returns the messages of RFC 5424. A long record has several, with `part="1/3"` and so on. */
+/**
+ * Formats records as syslog messages (RFC 5424). A long record is split into several messages, marked
+ * with `part="1/3"` and so on.
+ */
 export function toSyslogMessages(records: readonly LogRecord[]): string[] {
   const messages: string[] = []
   let header = ''
@@ -62,7 +78,10 @@ export function toSyslogMessages(records: readonly LogRecord[]): string[] {
   return messages
 }
 
-/** True if two records have the same header, as most in a burst do. Making the header again doubled the time for a message. */
+/**
+ * True if two records have the same header, which is usual in a burst. The header is then reused,
+ * because building it again doubled the time per message.
+ */
 function hasSameHeader(a: LogRecord, b: LogRecord | undefined): boolean {
   const isSameLog = a.host === b?.host && a.dataset === b.dataset && a.service === b.service
   return isSameLog && a.instance === b.instance && a.atMs === b.atMs && a.severity === b.severity
@@ -74,7 +93,10 @@ function headerOf(record: LogRecord): string {
   return `${priorityOf(LOCAL0, record)}1 ${new Date(record.atMs).toISOString()} ${names}`
 }
 
-/** Makes a valid name for the header. It has no slash, because many servers make a path of it. */
+/**
+ * Makes a name valid for the syslog header. Slashes are replaced too, because many servers use the name
+ * in a file path.
+ */
 function nameOf(name: string, lengthMax: number): string {
   return name.slice(0, lengthMax).replace(/[^\w.:@-]|^\./g, '_') || '-'
 }

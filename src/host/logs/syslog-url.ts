@@ -14,7 +14,7 @@ const SCHEMES = new Map([
   ['tls', { port: 6514, usesRelp: false, usesTls: true }],
 ])
 
-/** Reads the URL of `log.ship.syslog`. @returns undefined if it is none */
+/** Parses the URL of `log.ship.syslog`. @returns undefined if the URL is invalid */
 export function parseSyslogUrl(url: string): SyslogServer | undefined {
   const [, name = '', authority = ''] = /^([a-z+]+):\/\/([^/?#]+)\/?$/.exec(url) ?? []
   const scheme = SCHEMES.get(name)
@@ -22,7 +22,11 @@ export function parseSyslogUrl(url: string): SyslogServer | undefined {
   return scheme && address && address.port !== 0 ? { ...scheme, ...address } : undefined
 }
 
-/** Checks `log.ship.syslog`. All its keys but `url` are about TLS. @returns the end of a sentence about that setting */
+/**
+ * Checks the setting `log.ship.syslog`. All its keys except `url` are TLS settings.
+ * @returns the problem, as the end of a sentence that begins with the setting's name. Undefined if there
+ *   is none
+ */
 export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
   if (url.startsWith('udp://'))
     return 'cannot use udp://, because UDP loses lines without a sign; use relp:// or tcp://'

@@ -3,9 +3,9 @@ import { serviceOf } from '../logs/index.ts'
 import { type Owner, placeholderSpec, replicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
- * Returns the keys of an owner's records. A damaged record names no owner. It belongs to the owner that
- * wants a service of its name.
- * @param records maps each key to its owner
+ * Returns the keys of the saved process records that belong to an owner. A damaged record names no
+ * owner. It is assigned to the owner that has a configured service with the record's name.
+ * @param records maps the key of each record to its owner
  */
 export function recordedKeysOf(
   owner: Owner,
@@ -41,7 +41,10 @@ export function missingInstances(
   )
 }
 
-/** Returns the specification of an adopted instance that is outdated. It stops and registers by the new settings. */
+/**
+ * Returns the specification for an adopted instance that runs with outdated settings. Its `stop` and
+ * `register` settings are taken from the wanted specification.
+ */
 export function adoptedSpecOf(outdated: ServiceSpec, wanted: ServiceSpec | undefined): ServiceSpec {
   const { stop, register, replicaOf } = wanted ?? outdated
   return { ...outdated, stop, register, ...(register && replicaOf && { replicaOf }) }

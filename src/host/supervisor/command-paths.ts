@@ -1,12 +1,20 @@
-/** Finds the paths that a command names, so that root runs nothing that a service can change. */
+/**
+ * Finds the file paths in a command. They are checked, so that root never runs a file that a service can
+ * change.
+ */
 import { dirname } from 'node:path'
 
 type Command = string | readonly string[] | undefined
 
-/** Matches a command that runs none of the files that it names. */
+/**
+ * Matches simple file commands such as `chown` or `mkdir`, which never execute the files that they name.
+ */
 const ONLY_FILES = /^(\/usr)?(\/bin\/)?(chgrp|chmod|chown|install|mkdir|rm|touch) [^;&|`$<>()]*$/
 
-/** Returns the paths of a step with `as_root`. Whoever can write one can put a script there, or a link to any file. */
+/**
+ * Returns the paths that a step with `as_root` depends on. The service's user must not be able to write
+ * them, or it could put a script there, or a link to any file.
+ */
 export function pathsOfRootStep(command: Command): string[] {
   const [program, ...others] = pathsIn(command, '/')
   const runsThem = !ONLY_FILES.test([command].flat().join(' '))
@@ -16,8 +24,8 @@ export function pathsOfRootStep(command: Command): string[] {
 }
 
 /**
- * Returns the paths in a command, such as the script in `sh /srv/app/job.sh`. The first one is the program.
- * It is undefined if the command does not name its program by a path.
+ * Returns one entry for each word of a command: its path, or undefined if the word is not a path. An
+ * example is the script in `sh /srv/app/job.sh`. The first entry is the program.
  */
 export function pathsIn(command: Command, cwd?: string): (string | undefined)[] {
   const words = [command ?? []]

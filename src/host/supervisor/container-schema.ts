@@ -21,7 +21,10 @@ export interface PortMapping {
   readonly protocol: 'tcp' | 'udp'
 }
 
-/** True for a valid port mapping. The address is checked, because the engine would publish a port with a wrong address on all addresses. */
+/**
+ * True for a valid port mapping. The IP address is checked too, because with an invalid address the
+ * engine would publish the port on all addresses.
+ */
 function isPortMapping(written: string): boolean {
   const [, ip, outside = '1', inside] = PORT.exec(written) ?? []
   const isAddress = ip === undefined || isIPv4(ip) || isIPv6(ip.slice(1, -1))

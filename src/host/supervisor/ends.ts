@@ -1,4 +1,4 @@
-/** Decides which ends of a service are failures, and after which ones it is not started again. */
+/** Decides which exits of a service are failures, and after which exits the service is not restarted. */
 import type { ServiceReason } from './reason.ts'
 
 /** Exit statuses, and names of signals. */
@@ -10,15 +10,18 @@ interface EndSettings {
   readonly stop_on?: Ends | undefined
 }
 
-/** The ends that count as a success: systemd's list, but without SIGPIPE. Its services ignore that signal, so they never end by it. */
+/**
+ * The exit statuses and signals that count as a success. This is systemd's list without SIGPIPE.
+ * Services under systemd ignore SIGPIPE, so it never ends them.
+ */
 const SUCCESS: Ends = [0, 'SIGHUP', 'SIGINT', 'SIGTERM']
 
-/** False for a service that is restarted after each end. */
+/** True if the settings allow the service to end without a restart. False if it is always restarted. */
 export function mayEnd({ when = 'always', stop_on = [] }: EndSettings): boolean {
   return when !== 'always' || stop_on.length > 0
 }
 
-/** True if only the exit status tells whether the service is started again. */
+/** True if the decision to restart the service depends on its exit status. */
 export function needsStatus(settings: EndSettings): boolean {
   return mayEnd(settings) && settings.when !== 'never'
 }

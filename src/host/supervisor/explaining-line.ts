@@ -11,13 +11,16 @@ const FAILURE =
 /** Matches lines that only say that something has failed. The cause is in an earlier line. */
 const CONSEQUENCE =
   /exit(?:ed|ing)?\b|giving up|gave up|abort|terminat|shutting down|\*\*\*|^npm (?:ERR!|error)|(?:failed|unable) to (?:start|boot|run)\W*$|(?:startup|start|run|build|step|command) (?:has )?failed|could not create any/i
-/** Matches lines after which the program has gone on. */
+/** Matches lines about a problem that the program has worked around, such as "falling back". */
 const HARMLESS = /\b(?:using (?:the )?default|falling back|ignor(?:ed|ing)|skipp(?:ed|ing)|continuing)/i
-/** Matches the info and debug lines of a program. They explain no failure, and do not show that the program is well. */
+/** Matches info and debug lines. They neither explain a failure nor prove that the program works. */
 const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:level|lvl)=(?:info|debug)/
 /** A line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
-/** The level of a logger's record. An exception has none, and prints its cause after itself. */
+/**
+ * Matches an error level in a logger's line, such as `ERROR`. An exception has no level. The difference
+ * matters because an exception prints its cause after itself, and a logger before.
+ */
 const LOGGED_ERROR =
   /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
 /** An IP address or a port, such as `localhost:5432`. */
@@ -26,12 +29,18 @@ const ADDRESS = /\b\d{1,3}(?:\.\d{1,3}){3}\b|:\d{4,5}\b/
 const FAULT_SIGNAL = /^SIG(?:ABRT|BUS|FPE|ILL|SEGV|SYS|TRAP)$/
 /** The exit statuses after HUP, INT, KILL and TERM. A shell or an engine gives 128 plus the number of the signal. */
 const SENT_SIGNAL_STATUSES = [129, 130, 137, 143]
-/** The words of a shell for a command that got one of these signals. */
+/** Matches what a shell prints when a command was ended by SIGKILL, SIGTERM or SIGHUP. */
 const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
 
-/** A program that has answered so many requests after an error has survived that error. */
+/**
+ * The search for an error goes back at most this many requests in the log. A program that has served
+ * that many requests after an error did not die of it.
+ */
 const REQUESTS_MAX = 20
-/** A cause is at most so many lines before its consequence. Indented lines do not count. */
+/**
+ * The most lines that are searched for a cause, going back from its consequence. Indented lines are not
+ * counted.
+ */
 const CAUSE_DISTANCE_MAX = 12
 
 interface Line {
@@ -69,7 +78,10 @@ export function quoteOf(line: string, lengthMax: number): string {
   return start === 0 ? text.slice(0, lengthMax) : `…${text.slice(start + 1, start + lengthMax)}`
 }
 
-/** Returns the lines since the program last served requests, without the routine ones. The last line is first. */
+/**
+ * Returns the output since the program last served `REQUESTS_MAX` requests, newest line first. The text
+ * of routine and harmless lines is replaced by `-`.
+ */
 function lastWords(output: readonly string[]): Line[] {
   const lines: Line[] = []
   let requestCount = 0
@@ -84,9 +96,10 @@ function lastWords(output: readonly string[]): Line[] {
 }
 
 /**
- * Returns the last error, or one that belongs to it, such as its cause. Only indented lines are
- * between such errors. The first record of a logger is the cause of its later ones. Among exceptions,
- * the last one is the cause, and one with an address is preferred.
+ * Finds the last group of error lines, and returns the line that most likely names the cause. Errors are
+ * in one group if only indented lines are between them. Among a logger's lines, the earliest is the
+ * cause. Among exceptions, the latest is the cause, but an exception with a network address is
+ * preferred.
  */
 function lastError(lines: readonly Line[]): Line | undefined {
   const errors: Line[] = []
@@ -112,7 +125,10 @@ function lastFailure(lines: readonly Line[]): Line | undefined {
   )
 }
 
-/** Finds the cause that the last error wraps. Python prints the cause of `raise … from` first. @returns undefined if `last` tells enough by itself */
+/**
+ * Returns the exception that the last error wraps. For `raise … from`, Python prints that cause first.
+ * @returns undefined if there is none, or if `last` already explains the failure
+ */
 function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
   if (CAUSE.test(last.text) || !FAILURE.test(last.text)) return undefined
   const before = lines.filter(line => line.index < last.index && isUnindented(line))
@@ -122,7 +138,10 @@ function wrappedBy(last: Line, lines: readonly Line[]): Line | undefined {
   return last.text.includes(cause.text.replace(/^\S+ /, '')) ? undefined : cause
 }
 
-/** @returns undefined if `last` is a cause itself, or if no line before it is one */
+/**
+ * If `last` is only a consequence, such as "exiting", returns the earlier line with the cause.
+ * @returns undefined if `last` is itself a cause, or if no cause is found
+ */
 function causeBefore(last: Line, lines: readonly Line[]): Line | undefined {
   if (!isConsequence(last.text)) return undefined
   const before = lines
@@ -147,7 +166,10 @@ function isUnindented({ text }: Line): boolean {
   return /^\S/.test(text)
 }
 
-/** Makes `LEVEL message error` from a line in JSON. Other fields, such as `"error":null`, would mislead. */
+/**
+ * Converts a JSON log line to `LEVEL message error`. Other fields are dropped, because text such as
+ * `"error":null` would look like an error.
+ */
 function plainText(line: string): string {
   const record = jsonRecordOf(line)
   return record === undefined ? line : `${record.level} ${record.message} ${record.error}`.trim()

@@ -12,7 +12,10 @@ const LINE_LENGTH_MAX = 200
 const LINES_MAX = 20
 /** Lines that are shown before the explaining line. */
 const LINES_BEFORE = 4
-/** Matches a word that ends with a carriage return, as `env`, Bash and Dash print it. */
+/**
+ * Matches an error message about a word that ends with a carriage return, as `env`, Bash and Dash print
+ * it. It shows that a script has Windows line endings.
+ */
 const CARRIAGE_RETURN = /(?:\\r['’]|\^M|\r)+: /
 
 /** @param output the last output of the instance that failed */

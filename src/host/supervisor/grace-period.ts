@@ -4,19 +4,31 @@ import type { ServiceSpec } from './spec.ts'
 
 /**
  * The urgency of a stop, which decides its timeouts.
- * - `failed`: the replica hangs, or keeps failing. `urgent`: it has an old version. Both have `stop.drain` and `stop.timeout`.
- * - `graceful`: an operator drains its host. Open requests are waited for.
- * - `unasked`: Muster evens out the hosts, or the number has fallen. Jobs and sticky clients are waited for, too.
+ * - `failed`: the replica hangs, or keeps failing. `stop.drain` and `stop.timeout` apply.
+ * - `urgent`: the replica has an old version. The same timeouts apply.
+ * - `graceful`: an operator drains the host. The stop waits for open requests.
+ * - `unasked`: Muster rebalances the hosts, or scales down. The stop also waits for jobs and sticky
+ *   clients.
  */
 export type Urgency = 'failed' | 'urgent' | 'graceful' | 'unasked'
 
 const HOUR_MS = 3_600_000
-/** The longest drains. A silent WebSocket lasts an hour, and a sticky client may click for a working day. */
+/**
+ * The longest drain for each urgency. An idle WebSocket can stay open for an hour, and a sticky client
+ * can be active for a whole working day.
+ */
 const DRAIN_MS_MAX = { graceful: HOUR_MS, unasked: 8 * HOUR_MS }
-/** The longest time for a worker's last job. A worker that ignores its stop signal runs for so long. */
+/**
+ * The longest time that a worker gets to finish its last job. A worker that ignores its stop signal
+ * keeps running for this time.
+ */
 const JOB_MS_MAX = HOUR_MS
 
-/** Returns the settings for a stop that is not urgent. A server has no work left after its drain, so it keeps `stop.timeout`. */
+/**
+ * Returns the `stop` settings for a stop that is not urgent. The drain is longer. In an `unasked` stop,
+ * a worker without a pool also gets a longer timeout. A server keeps `stop.timeout`, because it has no
+ * work left after its drain.
+ */
 export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
   return {
     ...stop,
@@ -41,7 +53,11 @@ export class StopTimes {
     return this.#isUnasked
   }
 
-  /** @param mayWait false if the instance already has another reason to stop */
+  /**
+   * Starts a grace period for a surplus replica, if the urgency allows one.
+   * @param mayWait false if the instance already has another reason to stop. Then it gets no grace
+   *   period
+   */
   markSurplus(urgency: Urgency, mayWait: boolean): void {
     this.#hasFailed ||= urgency === 'failed'
     if (!mayWait || (urgency !== 'graceful' && urgency !== 'unasked')) return
@@ -49,7 +65,7 @@ export class StopTimes {
     this.#isUnasked = urgency === 'unasked'
   }
 
-  /** Lets the next stop wait for open requests, until `hurry`. */
+  /** Gives the next stop a long drain, so that open requests can finish. `hurry` ends it. */
   allowLongDrain(): void {
     this.#gracePeriod = new AbortController()
   }

@@ -1,15 +1,24 @@
 import type { ServiceReason } from './reason.ts'
 import { replicaNumber, type ServiceSpec } from './spec.ts'
 
-/** A kill is reported for a day, so that somebody sees it. */
+/**
+ * The time for which a kill at `stop.timeout` is shown as an alert. It is a day, so that an operator
+ * sees it.
+ */
 export const KILL_REPORTED_MS = 86_400_000
 
-/** Names the services whose stop has ended with SIGKILL, until their `stop.timeout` is raised. Times are wall times. */
+/**
+ * Tracks the services that did not stop in time and got SIGKILL. Each has an alert for a day, or until
+ * its `stop.timeout` is raised. Times are wall-clock times.
+ */
 export class KilledStops {
   /** The last kill of each instance, by its name. */
   readonly #kills = new Map<string, { readonly timeoutMs: number; readonly atMs: number }>()
 
-  /** Takes a change of an instance. The changes may come in any order. */
+  /**
+   * Records a state change of an instance, if it was a kill at the stop timeout. Changes may be passed
+   * in any order.
+   */
   note(name: string, reason: ServiceReason | undefined, atMs: number): void {
     if (reason?.code === 'stop-timeout' && atMs >= (this.#kills.get(name)?.atMs ?? 0))
       this.#kills.set(name, { timeoutMs: reason.timeoutMs, atMs })

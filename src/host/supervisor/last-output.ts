@@ -2,7 +2,10 @@ import { stripVTControlCharacters } from 'node:util'
 
 /** The most characters that are kept. They are enough for a Java exception with many causes. */
 const CHARS_MAX = 64 * 1024
-/** The most lines that are kept. `shift` copies a very long array: with 65,536 empty lines, that blocked the agent for seconds. */
+/**
+ * The most lines that are kept. The limit is needed because `shift` copies a very long array. With
+ * 65,536 empty lines, that blocked the agent for seconds.
+ */
 const LINES_MAX = 4_000
 
 /** The last lines that one instance has written, without colours. */

@@ -1,20 +1,40 @@
 /** Decides from samples of an instance's memory when the instance must be replaced. */
 
-/** The state of an instance's memory. `too-large`: the instance was near its limit right after its start and does not grow, so a successor would not help. */
+/**
+ * The verdict on an instance's memory use.
+ * - `near-limit`: the instance should be replaced.
+ * - `too-large`: it was near its limit right after its start, and does not grow. A successor would need
+ *   as much, so a replacement would not help.
+ */
 export type MemoryVerdict = 'fits' | 'near-limit' | 'too-large'
 
 const NEAR_SHARE = 0.9
-/** From this share of the limit, the growth counts too. Below it, an application may only warm up. */
+/**
+ * Above this share of the limit, fast growth also triggers a replacement. Below it, growth may be only
+ * the application's warm-up.
+ */
 const HIGH_SHARE = 0.75
 /** An instance counts as new for this time after its first sample. */
 const NEW_MS = 5_000
-/** The time that a replacement may need. The kernel kills a container that reaches its limit meanwhile. */
+/**
+ * The time that a replacement may take. It starts this long before the limit would be reached, because
+ * the kernel kills a container at its limit.
+ */
 const LEAD_MS = 10_000
-/** Memory must have grown in two such periods in a row. One large request is no leak. */
+/**
+ * The period over which growth is measured. Memory must grow in two periods in a row, so that one large
+ * request is not taken for a leak.
+ */
 const PERIOD_MS = 2_000
-/** A large instance has settled if it grows by less than this share of the limit in this time, or at `msMax`. */
+/**
+ * Defines when a `too-large` instance has reached its stable size: when it grows by less than `share` of
+ * the limit within `ms`, or at the latest `msMax` after its first sample.
+ */
 const SETTLED = { share: 0.01, ms: 3_000, msMax: 60_000 }
-/** A large instance leaks if it then grows by this share of the limit, or of its own size if that is more. */
+/**
+ * A `too-large` instance is considered to leak if it grows beyond its stable size by this share of the
+ * limit. If its stable size is above the limit, the share refers to that size.
+ */
 const LEAK_SHARE = 0.25
 
 interface Sample {
@@ -59,7 +79,7 @@ export class MemoryTrend {
     return isFlat || atMs - firstMs >= SETTLED.msMax
   }
 
-  /** Returns the smaller growth of the last two periods. */
+  /** Returns the memory's growth rate: the lower of the rates in the last two periods of `PERIOD_MS`. */
   #bytesPerMs(last: Sample): number {
     const before = ({ atMs }: Sample) => this.#samples.findLast(old => old.atMs <= atMs - PERIOD_MS)
     const growth = (from: Sample, to: Sample) => (to.bytes - from.bytes) / (to.atMs - from.atMs)

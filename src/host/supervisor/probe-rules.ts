@@ -13,7 +13,10 @@ interface Explanation {
 /** The pause between two looks at the ports of a process. Each look reads many files in /proc. */
 const PORT_CHECK_MS = 1_000
 
-/** Returns undefined if the service has no readiness probe. A container is probed at its own address, if it has one. */
+/**
+ * Returns the target of an instance's readiness probe, or undefined if the service has no probe. A
+ * container is probed at its own IP address, if it has one.
+ */
 export function readinessTargetOf(spec: ServiceSpec, instance: Instance): ProbeTarget | undefined {
   const target = readinessOf(spec)
   if (target === undefined) return undefined

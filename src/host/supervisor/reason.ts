@@ -10,13 +10,16 @@ export type ServiceReason = Cause & {
 
 type Cause =
   | { readonly code: 'asked-to-stop' }
-  /** The instance is not well, so a new one takes its place. */
+  /** The instance is unhealthy, so a new instance replaces it. */
   | { readonly code: 'being-replaced'; readonly cause: ReplaceCause }
   /** The main process ended. `status` is undefined if an earlier agent started the process without a shim, or if the shim was killed. */
   | {
       readonly code: 'exited'
       readonly status: number | undefined
-      /** A signal that a shim tells with the same status. */
+      /**
+       * Set if `status` may really mean this signal. A shim reports both in the same way, such as 143
+       * for SIGTERM.
+       */
       readonly orSignal?: string
       /** Processes that the command has left in the background. They were killed. */
       readonly background?: readonly number[]
@@ -26,14 +29,14 @@ type Cause =
   | { readonly code: 'stop-timeout'; readonly timeoutMs: number }
   /** The kernel killed a container that needed more than `mem_limit`. */
   | { readonly code: 'out-of-memory' }
-  /** `words` is the error message. */
+  /** The service could not be started. `words` is the error message. */
   | { readonly code: 'not-started'; readonly words: string }
   /** The service runs, but the last readiness probe failed. */
   | {
       readonly code: 'probe-failed'
       readonly problem: string
       readonly also?: ReadyAdvice
-      /** True if the problem has lasted so long that nobody should wait for the service. */
+      /** True if the problem has lasted so long that commands should stop waiting for the service. */
       readonly isLasting?: true
     }
   /** The service was not ready in time, so it was stopped. */
@@ -48,14 +51,17 @@ type Cause =
    */
   | { readonly code: 'port-taken'; readonly port: number; readonly holder: string }
 
-/** The setting that can make a service ready. */
+/** Advice for a service that does not become ready. The code says which setting to change. */
 export interface ReadyAdvice {
   readonly code: `ready-${'other-host' | 'other-path' | 'other-request' | 'other-port' | 'other-address' | 'no-http' | 'more-time'}`
   /** The `Host` header of the check. */
   readonly host?: string
 }
 
-/** The reason why a check that has passed says little about the application. */
+/**
+ * The reason why a passed readiness check proves little: it got only a redirect, or only an HTTP/2
+ * answer.
+ */
 export type CheckLimit =
   | { readonly code: 'ready-redirect'; readonly location: string }
   | { readonly code: 'ready-http2'; readonly pool?: string | undefined }

@@ -1,4 +1,4 @@
-/** Decides whether an instance that is not well is replaced now, and how it stops. */
+/** Decides whether an unhealthy instance is replaced now, and how it stops. */
 import { backoffMs } from '../../base/tools/index.ts'
 import { isBroken, type ReplaceCause } from './replacement.ts'
 import { type ServiceSpec, startsFirst } from './spec.ts'
@@ -8,13 +8,15 @@ import { differenceFrom, type ManagedService } from './steps.ts'
 type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'difference' | 'replaced'> }
 
 const PAUSE = { minMs: 30_000, maxMs: 1_800_000 }
-/** If no replacement follows for this time after the end of a pause, the next pause is the shortest again. */
+/** The backoff is reset if no replacement happens for this time after the end of a pause. */
 const FORGET_MS = 1_800_000
 
 /**
- * True if an instance that is not well may be replaced now.
- * A hung or failing instance waits for no other replica, but its own replica has a backoff. Replicas near their
- * `mem_limit` are replaced one at a time, and have no backoff, because a leak does not wait.
+ * Decides whether an unhealthy instance may be replaced now.
+ * - A hung or failing instance does not wait for other replicas. But repeated replacements of the same
+ *   replica have a backoff.
+ * - Replicas near their `mem_limit` are replaced one at a time. They have no backoff, because a leak
+ *   keeps growing.
  * @param all the instances of this host
  * @returns true if the caller must replace the instance now
  */
@@ -34,8 +36,9 @@ export function mayReplace(
 }
 
 /**
- * True if only its memory is the reason to stop an instance, and its successor runs beside it.
- * @param others the other instances with its name
+ * True if an instance may drain for a long time: it is replaced only because of its memory, and its
+ * successor is already ready.
+ * @param others the other instances with the same name
  */
 export function mayDrainLong(
   instance: ManagedService,
@@ -47,7 +50,10 @@ export function mayDrainLong(
   return others.some(({ state }) => state === 'ready')
 }
 
-/** False if an instance is replaced only because it is not well. Then no newer image is pulled. */
+/**
+ * True if the instance's successor counts as a new configuration. False if the instance is replaced only
+ * because it is unhealthy. Then no newer image is pulled.
+ */
 export function hasNewConfigAfter(
   { spec, mustRestart, replaceCause }: ManagedService,
   next: ServiceSpec,

@@ -1,9 +1,12 @@
-/** The reasons why Muster replaces an instance that runs, but is not well. */
+/** The reasons why Muster replaces an instance that runs, but is unhealthy. */
 
 export interface MemoryUse {
   readonly bytes: number
   readonly limitBytes: number
-  /** Set if two replacements for memory have followed each other quickly: the time between them. */
+  /**
+   * The time since the previous replacement because of memory. Set only if that time is short, see
+   * `QUICK_MS`.
+   */
   readonly lastedMs?: number | undefined
 }
 
@@ -12,10 +15,13 @@ export type ReplaceCause =
   | (MemoryUse & { readonly code: 'memory-limit' })
   | { readonly code: 'hung' | 'failing'; readonly drainMs: number }
 
-/** Replacements for memory that follow each other within this time need an operator. */
+/** If two replacements because of memory happen within this time, the operator is warned. */
 const QUICK_MS = 600_000
 
-/** True if the instance is of no use to its pool. Then it does not wait for the disruption budget. */
+/**
+ * True if the instance is replaced because it hangs or fails, and not for its memory. It is then useless
+ * to its pool, so it does not wait for the disruption budget.
+ */
 export function isBroken(
   cause: ReplaceCause | undefined,
 ): cause is Extract<ReplaceCause, { readonly drainMs: number }> {
@@ -26,8 +32,9 @@ export function isBroken(
 const RUNAWAY_TIMES = 1.25
 
 /**
- * True if an instance grows too fast to wait for its replacement. It must be killed, as the kernel kills a container.
- * An instance that has always been above its limit is measured against its own size.
+ * True if an instance's memory grows so fast that it must be killed before its replacement is done, as
+ * the kernel would kill a container. If the instance was already above its limit when the replacement
+ * began, its size at that time is used as the limit.
  */
 export function isRunaway(
   cause: ReplaceCause | undefined,
@@ -37,14 +44,18 @@ export function isRunaway(
 }
 
 /**
- * Returns the age of an instance that has replaced one near its `mem_limit`, if that is short.
+ * Returns `ageMs` if the previous instance was replaced for its memory less than `QUICK_MS` ago.
+ * Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
 export function lastedMsOf(replaced: ReplaceCause | undefined, ageMs: number): number | undefined {
   return replaced?.code === 'memory-limit' && ageMs < QUICK_MS ? ageMs : undefined
 }
 
-/** Returns the memory of the previous instance, if instances reach their `mem_limit` again and again. */
+/**
+ * Returns the memory use of the previous instance, if instances of this service reach their `mem_limit`
+ * repeatedly. Otherwise returns undefined.
+ */
 export function repeatedUseOf(
   replaced: ReplaceCause | undefined,
   ageMs: number,

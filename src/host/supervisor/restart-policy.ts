@@ -16,7 +16,8 @@ export class RestartPolicy {
   }
 
   /**
-   * Number of short runs in a row, or 1 after a stable run, because its end is a failure too.
+   * The number of failures in a row, which is the number of short runs. It is at least 1, because the
+   * end of a stable run is a failure too.
    */
   get failures(): number {
     return Math.max(1, this.#shortRuns)

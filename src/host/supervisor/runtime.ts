@@ -7,7 +7,7 @@ import type { KeptLines } from '../logs/index.ts'
 export interface RuntimeDeps extends Deps {
   /** Tells which lines of a log are not shipped yet. */
   readonly keptLines?: KeptLines | undefined
-  /** The runtime writes this into the service's record, for the next agent. */
+  /** The owner of the service. The runtime saves it in the service's record, for the next agent. */
   readonly owner: Owner
 }
 
@@ -37,7 +37,10 @@ export interface FoundInstance extends RecordedState {
 
 /** Starts, signals and watches the instances of one service, one at a time. */
 export interface Runtime {
-  /** The end of the last instance, if it came while no agent ran, and `find` has learnt it. */
+  /**
+   * How the last instance ended, if it ended while no agent ran. `find` sets it, if it can find that
+   * out.
+   */
   readonly missedEnd?: ServiceReason | undefined
   /** Finds the instance that an earlier agent left running, and watches it. */
   find(): Promise<FoundInstance | undefined>
@@ -72,7 +75,9 @@ export interface Runtime {
 
 /** The events that a runtime reports until it is released. */
 export interface RuntimeEvents {
-  /** The instance answers no more requests. `ended` follows when its exit status is known. */
+  /**
+   * The instance has died, so it serves no more requests. `ended` follows when its exit status is known.
+   */
   ending(): void
   /** The instance has ended, and its output is complete. */
   ended(reason: ServiceReason): void

@@ -33,7 +33,7 @@ export const SIGNALS = [
   'SIGKILL',
 ] as const
 
-/** A text without a NUL character, at which the kernel cuts arguments and variables. */
+/** A text without NUL characters. The kernel would cut an argument or a variable at a NUL. */
 const textWithoutNul = text.regex(/^[^\0]*$/, 'must not contain a NUL character')
 
 const ready = settings({
@@ -131,7 +131,10 @@ const restart = section({
 const REGISTRIES = ['consul', 'etcd', 'zookeeper'] as const
 const registry = z.enum(REGISTRIES)
 
-/** @param rule says what the text must be */
+/**
+ * Returns the schema for a service's name or path in one registry. `true` chooses the default.
+ * @param rule the error message for a text that does not match `pattern`
+ */
 const place = (pattern: RegExp, rule: string) =>
   z.union([z.literal(true), text.regex(pattern, rule)], `${rule}, or true`).optional()
 

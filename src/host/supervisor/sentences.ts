@@ -26,9 +26,12 @@ export type ServiceMessage =
   | ReleaseEnd
   /** An earlier agent started the service, or its configuration has changed or is gone. */
   | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
-  /** The service is ready, and its previous instance was not well. */
+  /** The service is ready, and has replaced an unhealthy instance. */
   | { readonly code: 'service-replaced'; readonly cause: ReplaceCause }
-  /** A new instance is near its `mem_limit` at once, or with `lastedMs` soon. */
+  /**
+   * The instance was near its `mem_limit` right after its start. If `lastedMs` is set, instances instead
+   * reach the limit repeatedly, after that time.
+   */
   | (MemoryUse & { readonly code: 'service-too-large' })
   /** The service is ready again after a recent crash. */
   | { readonly code: 'service-restarted'; readonly agoMs: number; readonly failure: string }
@@ -43,10 +46,16 @@ export type ServiceAlert =
       readonly outdated: readonly string[]
       readonly unready: readonly { readonly name: string; readonly reason: string | undefined }[]
     }
-  /** The disk of `state_dir` has no space for services, and perhaps none for root. */
+  /**
+   * The disk of `state_dir` is full for services. The space that is reserved for root may be used up
+   * too.
+   */
   | { readonly code: 'disk-full'; readonly path: string }
 
-/** A shell or a container engine reports a signal as 128 plus its number. */
+/**
+ * Explains the exit statuses that mean a signal. A shell or a container engine reports a signal as 128
+ * plus its number.
+ */
 const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   129: 'signal 1, SIGHUP',
   130: 'signal 2, SIGINT',
@@ -116,7 +125,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
     say`it was stopped after ${age(timeoutMs)}. If it needs more time, raise \`release_timeout\``,
 }
 
-/** The shared part of alerts about one service. */
+/** The common fields of all alerts about one service. */
 export const OF_SERVICE = {
   topic: 'service',
   subject: ({ service }: { readonly service: string }) => service,

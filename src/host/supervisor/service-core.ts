@@ -30,7 +30,10 @@ interface StopOptions {
   readonly timeoutMs?: number | undefined
   /** The settings of the stop. Default: those that the service was started with. */
   readonly settings?: ServiceSpec['stop']
-  /** True if a kill would not show that `stop.timeout` is too short. Default false. */
+  /**
+   * True if the instance is known to be hung or failing. A SIGKILL at the timeout is then not reported
+   * as a too short `stop.timeout`. Default false.
+   */
   readonly mayHang?: boolean
 }
 
@@ -39,7 +42,10 @@ const PROBE_PAUSE_MS_MIN = 10
 const PROBE_PAUSE_MS_MAX = 100
 const PROBE_TIMEOUT_MS = 2000
 const READY_TIMEOUT_MS = 60_000
-/** An answer such as 404 counts as lasting after this time. Some servers give it while they start. */
+/**
+ * If probes get the same wrong answer, such as 404, for this time, the problem is marked `isLasting`.
+ * Some servers give such answers briefly while they start.
+ */
 const LASTING_MS = 3_000
 /** Extra time after `stop.drain`: 5 s for the last requests, and 1 s as a reserve. */
 const DRAIN_EXTRA_MS = 6_000
@@ -69,7 +75,10 @@ export class ServiceCore {
   #stopTo: 'main' | 'all' = 'main'
   #stopTimeoutMs = 0
   #mayHang = false
-  /** The reason to report when the time for a stop is over. A kill that an operator has forced does not set it. */
+  /**
+   * The reason `stop-timeout`, set when the service gets SIGKILL for not stopping in time. It is not set
+   * for a kill that an operator has forced.
+   */
   #overdue: ServiceReason | undefined
   #probePauseMs = PROBE_PAUSE_MS_MIN
   #probeAtMs: number | undefined
@@ -226,7 +235,10 @@ export class ServiceCore {
     return [{ kind: 'drain' }, ...report]
   }
 
-  /** Gives a service that is stopping at most `timeoutMs` from now on, or from the end of its drain. */
+  /**
+   * Shortens a stop in progress: SIGKILL comes at most `timeoutMs` after now, or after the end of the
+   * drain.
+   */
   limitStop(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
     if (this.#killAtMs === undefined) return // not started yet, or already killed
@@ -274,7 +286,10 @@ export class ServiceCore {
     return due.length === 0 ? undefined : Math.min(...due)
   }
 
-  /** True if the service may have done its work. A job whose status is lost may have succeeded, so an operator decides. A server is wanted in any case. */
+  /**
+   * True if the service is a job that may have succeeded, but its exit status is unknown. Such a job is
+   * not restarted, so an operator decides. Always false for a server, which is restarted in any case.
+   */
   #mayBeDone(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec
     const isServer = (port ?? containerPort) !== undefined || hasAutoPort === true

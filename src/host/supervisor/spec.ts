@@ -11,34 +11,46 @@ import { isWritable } from './volumes.ts'
 export type Owner = string
 
 /**
- * A service to run: its settings, and options that are not in `muster.yaml`. A service with `scale` is a
- * template: only the replicas run that `Supervisor.addReplica` has added.
+ * A service to run: its settings, plus options that are not in `muster.yaml`. A service with `scale` is
+ * only a template. Its replicas run once `Supervisor.addReplica` has added them.
  */
 export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
   /** The service's name. The names of its files begin with it. */
   readonly name: string
   /** The address for the readiness probe. */
   readonly ip: string
-  /** True if the settings say that it listens at a loopback address. Only this host's balancer reaches it. */
+  /**
+   * True if the setting `ip` is a loopback address. Then only this host's balancer can reach the
+   * service.
+   */
   readonly isOnLoopback?: boolean
   readonly port?: number | undefined
   /** True for `port: auto`. Each instance gets a port when it starts; `port` is undefined before. */
   readonly hasAutoPort?: boolean
   /** The variables in the files of `env_file`, when they were last read. */
   readonly envFiles?: readonly EnvFile[]
-  /** The port in the container. `port` is the one of this host, where balancers reach it. */
+  /**
+   * The port inside the container. In contrast, `port` is the port on this host, where balancers reach
+   * the service.
+   */
   readonly containerPort?: number | undefined
   /** True if two instances must not run at the same time, because they would write the same files. */
   readonly ownsData?: boolean
-  /** The name in the configuration, if this is another instance of the same service. */
+  /** For a replica such as `web.2`: the name of its service in the configuration, such as `web`. */
   readonly replicaOf?: string
   /**
    * If true, a changed specification does not replace the running instance. Default: false.
    */
   readonly keepWhenChanged?: boolean
-  /** The process to adopt as ready if the service's files do not tell which process runs. */
+  /**
+   * The pid of a running process to adopt as ready, if the service's record and lock file reveal no
+   * process.
+   */
   readonly runningPid?: number
-  /** A log of its own for the standard output. Its lines are not reported, because it can be large. */
+  /**
+   * A separate log for the standard output. Its lines are not passed to output listeners, because there
+   * can be very many.
+   */
   readonly stdoutLog?: { readonly name: string; readonly maxBytes: number }
 }
 
@@ -83,8 +95,9 @@ export function replicasOf(name: string, settings: ServiceSettings, ip: string):
 }
 
 /**
- * Returns `web` for the number 1, and `web.2` for 2. No service has a dot in its name, and no valid
- * host name ends with a dot and a number. So a replica cannot be taken for either.
+ * Returns a replica's name: `web` for the number 1, and `web.2` for 2. No service has a dot in its name,
+ * and no valid host name ends with a dot and a number. So `web.2` cannot be confused with a service or a
+ * host.
  */
 export function replicaName(service: string, number: number): string {
   return number === 1 ? service : `${service}.${number}`
@@ -144,12 +157,18 @@ export function makeServiceSpec(
   }
 }
 
-/** The end of the name under which a service's command `release` runs. */
+/** The suffix of the name under which a service's `release` command runs, as in `web.release`. */
 export const RELEASE_SUFFIX = '.release'
-/** Ends the key of a second instance, which runs beside the first during a replacement. Only files have this name. */
+/**
+ * The suffix of the key of a second instance, which runs beside the first during a replacement. It
+ * appears in file names such as `web.b.log`, but not in the service's name.
+ */
 export const SECOND_SUFFIX = '.b'
 
-/** Returns what runs a service's command `release`. It has no port, and no label that could bring it requests. */
+/**
+ * Returns the specification for running a service's `release` command. It has no port and no labels, so
+ * it gets no requests.
+ */
 export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
   const { name, release = [], image } = spec
   return {
@@ -169,7 +188,10 @@ export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
 
 export type BeforeStep = NonNullable<ServiceSpec['before']>[number]
 
-/** Returns what runs a step of `before`. Root gets neither directory nor variables, which an application can often change. */
+/**
+ * Returns the specification for running a step of `before`. A step with `as_root` gets neither the
+ * service's directory nor its variables, because the application can often change them.
+ */
 export function stepSpecOf(spec: ServiceSpec, { command, as_root }: BeforeStep): ServiceSpec {
   const { name, ignore_sigpipe } = spec
   return as_root
@@ -177,7 +199,10 @@ export function stepSpecOf(spec: ServiceSpec, { command, as_root }: BeforeStep):
     : { ...spec, command }
 }
 
-/** Describes a running process whose command is unknown. Never used to start a process. */
+/**
+ * Returns a placeholder specification for a running process whose command is unknown. It is never used
+ * to start a process.
+ */
 export function placeholderSpec(name: string): ServiceSpec {
   return makeServiceSpec(name, ['true'])
 }
@@ -187,7 +212,10 @@ export function endpointOf({ pool, port, weight }: ServiceSpec): ServiceEndpoint
   return pool === undefined || port === undefined ? undefined : { pool, port, weight }
 }
 
-/** Returns the time that a service runs on after it has left a registry or Traefik's document. */
+/**
+ * Returns how long a service keeps running after it was removed from a registry or from Traefik's
+ * configuration, in ms.
+ */
 export function stopDelayOf({ stop }: ServiceSpec): number {
   return stop.delay ?? Math.min(3_000, stop.drain)
 }
@@ -213,7 +241,10 @@ export function readinessOf(spec: ServiceSpec): ProbeTarget | undefined {
   }
 }
 
-/** Returns the variables of `env_file` and `env`. A later file beats an earlier one, and `env` beats all. */
+/**
+ * Returns the variables of `env_file` and `env`. A later file overrides an earlier one, and `env`
+ * overrides all files.
+ */
 export function variablesOf({ envFiles = [], env }: ServiceSpec): Record<string, string> {
   return Object.assign({}, ...envFiles.map(file => file.variables), env) as Record<string, string>
 }
@@ -261,7 +292,10 @@ export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 
-/** Hashes what a process runs. Other versions compare the hash, so never change its input. */
+/**
+ * Hashes the settings that define a running process. Other versions of Muster compare their hash with
+ * the saved one, so never change the input.
+ */
 export function hashOf(spec: ServiceSpec): string {
   const { command, cwd, user, image } = spec
   const variables = Object.entries(variablesOf(spec)).sort(([a], [b]) => (a < b ? -1 : 1))

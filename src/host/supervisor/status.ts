@@ -7,7 +7,10 @@ import type { Owner, ServiceEndpoint, ServiceSpec } from './spec.ts'
 import type { Difference } from './steps.ts'
 
 export interface ServiceStatus {
-  /** Tells apart two instances of one name, which run side by side during a replacement. */
+  /**
+   * The unique key of the instance, such as `web` or `web.b`. Two instances have the same `name` while
+   * they run side by side during a replacement.
+   */
   readonly key: string
   readonly name: string
   readonly owner: Owner
@@ -24,9 +27,15 @@ export interface ServiceStatus {
   readonly failures?: number
   /** True for a replica that stops because the ring no longer needs it. */
   readonly isSurplus?: boolean
-  /** Set for an instance whose stop is not urgent. Until the abort, it has the times of `gracefulStopOf`. */
+  /**
+   * Set if the instance's stop is not urgent. The longer timeouts of `gracefulStopOf` apply until this
+   * signal aborts.
+   */
   readonly gracePeriod?: AbortSignal | undefined
-  /** True for a surplus replica whose stop nobody has asked for, until somebody does. */
+  /**
+   * True for a surplus replica that Muster stops on its own (urgency `unasked`). It becomes false when
+   * the stop is hurried.
+   */
   readonly isUnasked?: boolean
   /** True if an earlier agent started this instance. */
   readonly adopted: boolean
@@ -34,17 +43,20 @@ export interface ServiceStatus {
   readonly wasReady?: boolean
   /** Set if the instance is outdated. It will be replaced (`changed`) or stopped (`gone`). */
   readonly difference: Difference | undefined
-  /** Set while this instance is replaced because it is not well. */
+  /** Set while this instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
-  /** The reason why the previous instance was replaced, if it was not well. */
+  /** The reason why the previous instance was replaced, if it was unhealthy. */
   readonly replaced?: ReplaceCause | undefined
-  /** Set if the instance was near its `mem_limit` right after its start and still is, or if instances reach it again and again. */
+  /**
+   * The memory use, if `mem_limit` looks too low: the instance has been near the limit since its start,
+   * or instances reach the limit repeatedly.
+   */
   readonly tooLarge?: MemoryUse | undefined
   /** The specification of the running instance, or of the next one. */
   readonly spec: ServiceSpec
   /** Undefined if the service is not announced to balancers. */
   readonly endpoint: ServiceEndpoint | undefined
-  /** The reason why the next instance cannot be prepared. */
+  /** The reason why the image for the next instance could not be pulled. */
   readonly successorProblem: string | undefined
   /** The last 20 lines of this instance, or of the last one if none runs. */
   readonly lastLines: readonly string[]

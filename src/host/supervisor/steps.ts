@@ -17,17 +17,26 @@ export interface ManagedService {
   readonly hasNewConfig: boolean
   /** True if an operator has asked for a new instance. */
   readonly mustRestart: boolean
-  /** Set if the instance is replaced because it is not well. */
+  /** Set if the instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
-  /** A change that does not replace this instance, because another replica tries it first. */
+  /**
+   * A new specification that is not applied to this instance yet, because another replica tries it
+   * first.
+   */
   readonly deferredSpec?: ServiceSpec | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
-  /** The reason why the next instance cannot be prepared. Undefined: it can, or nobody has tried. */
+  /**
+   * The reason why the image for the next instance could not be pulled. Undefined if the pull has
+   * worked, or was not tried.
+   */
   readonly successorProblem?: string | undefined
 }
 
-/** One step towards the wanted services. `key` is that of a managed service. */
+/**
+ * One step towards the wanted services. `key` is the `ManagedService.key` of the instance that the step
+ * applies to.
+ */
 export type Step =
   | { readonly kind: 'start' | 'stop' | 'remove'; readonly key: string }
   /** Starts a new instance beside the outdated one, which has another port. */
@@ -51,7 +60,7 @@ export type Difference = 'changed' | 'gone'
  *   readiness probe could reach the outdated service.
  * - Outdated services without traffic are stopped immediately. So are surplus replicas.
  * - With `port: auto`, a new instance starts first. The outdated one stops when that is ready.
- * - An instance that is not well waits only for its own successor.
+ * - An unhealthy instance waits only for its own successor.
  * - Changed services with traffic are replaced one at a time. After that, services that are no
  *   longer wanted are stopped. Before each step, all new services must be ready. So a broken
  *   configuration stops at most one service.
@@ -119,7 +128,7 @@ export function nextSteps(
   return [...startSteps, ...withoutTraffic.map(stopOrRemove), ...withTraffic.map(stopOrWait)]
 }
 
-/** Returns undefined if the instance can keep running. */
+/** Returns why an instance is outdated, or undefined if it can keep running. */
 export function differenceFrom(
   wanted: ServiceSpec | undefined,
   service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause' | 'deferredSpec'>,

@@ -3,8 +3,8 @@ import { type Owner, replicaName, replicaNumber, replicaSpec, type ServiceSpec }
 import { type Difference, differenceFrom } from './steps.ts'
 
 /**
- * The services that this host should run. Each owner gives a list. A service with `scale` is only a
- * template there, and stands for the replicas that were added for it.
+ * The services that this host should run. Each owner provides a list. In that list, a service with
+ * `scale` is only a template. The wanted services are the replicas that were added for it.
  */
 export class WantedServices {
   /**
@@ -20,7 +20,7 @@ export class WantedServices {
   /** The replicas of an earlier agent. They are adopted if they run, but not started. */
   readonly #recordedReplicas = new Set<string>()
 
-  /** Lists the owners that have given a list. */
+  /** Returns the owners for which `set` has been called. */
   owners(): Owner[] {
     return [...this.#wanted.keys()]
   }
@@ -67,7 +67,7 @@ export class WantedServices {
 
   /**
    * Adds a replica with the lowest free number.
-   * @param isInUse tells whether an instance still has a name
+   * @param isInUse returns true if an existing instance still uses this name
    * @returns undefined if no service with `scale` has this name, or if no number is free
    */
   addReplica(service: string, isInUse: (name: string) => boolean): ServiceSpec | undefined {
@@ -93,7 +93,10 @@ export class WantedServices {
     return [...this.#replicas].filter(name => replicaNumber(service, name) !== undefined)
   }
 
-  /** Returns true once for each replica of an earlier agent. */
+  /**
+   * Returns true if an earlier agent has recorded this replica, and forgets it. So a second call returns
+   * false.
+   */
   takeRecordedReplica(name: string): boolean {
     return this.#recordedReplicas.delete(name)
   }

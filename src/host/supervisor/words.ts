@@ -12,7 +12,10 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
   return split(command.replace(QUOTED, forShlex))
 }
 
-/** Prepares a part of a command for `shlex`, which would read `$'…'` as Bash does. Compose and `sh` keep that `$`. */
+/**
+ * Escapes one match of `QUOTED` for `shlex`. Otherwise `shlex` would treat `$'…'` as a Bash string,
+ * while Compose and `sh` keep the `$`.
+ */
 function forShlex(part: string): string {
   if (part === '$') return '\\$'
   return part.startsWith('"') ? inSingleQuotes(part) : part

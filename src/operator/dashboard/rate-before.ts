@@ -3,8 +3,9 @@ import type { MetricSeries } from '../../cluster/api/index.ts'
 const BEFORE_MS = 90_000
 
 /**
- * Returns the usual requests a second before a time: the median of the steps with traffic. A mean would count
- * the time before the traffic began, and the steps in which a slow server was not found yet.
+ * Returns the usual request rate (per second) in the 90 s before `untilMs`: the median of the points
+ * that have traffic. A mean would be distorted by the time before the traffic began, and by the time
+ * before a slow server was detected.
  * @returns undefined if nothing was measured
  */
 export function rateBefore(

@@ -21,7 +21,10 @@ import {
 } from './state.ts'
 import { amount } from './words.ts'
 
-/** The worst is first. Each level is also a class in page.css. `idle`: it has no server, and misses none. */
+/**
+ * The health levels of a site, the worst first. Each level is also a class in page.css. `idle` means
+ * that the site has no server and needs none.
+ */
 const LEVELS = ['hurt', 'look', 'muted', 'well', 'idle'] as const
 
 export interface Site {
@@ -33,13 +36,16 @@ export interface Site {
   readonly isServing: boolean
 }
 
-/** The limit of pools on the map. With more, the overview is a list. */
+/** The overview draws up to this many pools as a traffic map. With more pools, it shows a list. */
 const MAP_POOLS_MAX = 3
-/** The limit of sites in trouble that are shown open. The others are the first rows. */
+/** The list expands at most this many sites in trouble. Further sites in trouble are its first rows. */
 const OPEN_MAX = 4
 /** A site's metrics are averaged over this time. Otherwise a quiet site's rate would jump between 0 and 1. */
 const MEAN_MS = 10_000
-/** The agent's limit for the status `outage`. A site with fewer failures is not the reason for a red page. */
+/**
+ * The share of failed requests from which a site can be marked red. The agent uses the same threshold
+ * for the status `outage`, so a site with fewer failures has not caused that status.
+ */
 const HURT_SHARE = 0.05
 
 export const hasManySites = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
@@ -53,7 +59,9 @@ const newSamples = computed(() =>
   samples.value.filter(({ atMs }) => atMs > (traffic.value?.atMs ?? 0) - MEAN_MS),
 )
 
-/** No mute holds while users are affected, or requests fail or wait. */
+/**
+ * True if faults can be muted now. Mutes are ignored during an outage, and while requests fail or wait.
+ */
 export const mayMute = computed(
   () =>
     isLive.value &&
@@ -61,12 +69,18 @@ export const mayMute = computed(
     newSamples.value.every(({ total }) => !isBad(total)),
 )
 
-/** A mute is for the words of a fault. So it ends when one more server gets that fault. */
+/**
+ * True if the fault with this title is muted. When one more server gets the same fault, the title
+ * changes, so the mute no longer applies.
+ */
 export function isMuted(title: string): boolean {
   return mayMute.value && (mutes.value[title] ?? 0) > shownMinuteMs.value
 }
 
-/** A fault names only the first of its servers. The others have the same note. */
+/**
+ * The notes of the servers whose fault is muted. A fault refers only to its first server, so its other
+ * servers are recognized by their equal `note`.
+ */
 const mutedNotes = computed(() => {
   if (report.value === undefined) return []
   const { summary, alerts, pools } = report.value
@@ -76,7 +90,10 @@ const mutedNotes = computed(() => {
   )
 })
 
-/** The sites in trouble are first. A list of many is sorted by name, so that nothing jumps while all is well. */
+/**
+ * All sites, in display order. If there are many, sites in trouble come first, and the rest is sorted by
+ * name. So no row moves while all is well.
+ */
 export const sites = computed((): readonly Site[] => {
   const all = report.value?.pools.map(siteOf) ?? []
   const rank = ({ level }: Site) => Math.min(LEVELS.indexOf(level), LEVELS.indexOf('well'))
@@ -89,7 +106,7 @@ export const openSite = computed(() => sites.value.find(({ pool }) => pool.name 
 export const foundSites = computed(() =>
   sites.value.filter(({ pool }) => isFound(pool.title) || foundIn(pool).length > 0),
 )
-/** The sites that the list shows open. */
+/** The sites in trouble that the list shows expanded. */
 export const troubledSites = computed(() =>
   sites.value.filter(({ level }) => level === 'hurt' || level === 'look').slice(0, OPEN_MAX),
 )
@@ -153,7 +170,10 @@ function isBad({ failed, waiting }: TrafficMetrics): boolean {
   return failed + waiting > 0
 }
 
-/** A request can begin in one second and fail in the next. So "all" begins a little below 1. */
+/**
+ * Formats the share of failed requests. A share from 95 % counts as "all", because a request can begin
+ * in one second and fail in the next.
+ */
 function shareText(share: number): string {
   if (share >= 0.95) return 'all requests fail'
   return `${share < 0.01 ? 'under 1' : Math.round(share * 100)} % of requests fail`

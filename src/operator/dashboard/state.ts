@@ -1,4 +1,7 @@
-/** All that the page knows. Times are those of the agent, because the browser's clock can be wrong. */
+/**
+ * The state of the page. All times come from the agent's clock, because the browser's clock can be
+ * wrong.
+ */
 import { computed, signal } from '@preact/signals'
 import type {
   MetricHistory,
@@ -13,11 +16,17 @@ import type {
 export const MINUTE_MS = 60_000
 export const HOUR_MS = 60 * MINUTE_MS
 
-/** `busy`: the agent has too many streams. `handover` and `stop`: the agent has said why it ends. */
+/**
+ * The state of the connection to the agent. `busy`: the agent has too many open streams. `handover`: the
+ * agent has announced its restart. `stop`: the agent has announced that it stops.
+ */
 export type Contact = 'connecting' | 'live' | 'lost' | 'busy' | 'handover' | 'stop'
 
 export const login = signal<Login>()
-/** Why the page has no key. Empty if it never had one. Undefined while it has one, or asks for one. */
+/**
+ * The reason why the page is not logged in. Empty if it never had a login key. Undefined while the page
+ * is logged in, or is logging in.
+ */
 export const refusal = signal<string>()
 export const contact = signal<Contact>('connecting')
 /** The time of the agent's last event. */
@@ -44,7 +53,7 @@ export const place = signal<PagePlace>({})
 export const wantedRange = signal<Range>('10m')
 /** The data of the charts, or why there is none. Empty while the page asks for it. */
 export const charts = signal<{ readonly answer?: MetricHistory; readonly error?: string }>({})
-/** The faults that somebody has muted in this browser, each with the end of that. */
+/** Maps the title of each fault that is muted in this browser to the time at which the mute ends. */
 export const mutes = signal<Readonly<Record<string, number>>>({})
 export const search = signal('')
 /** The `id` of the server whose card is open. */
@@ -59,7 +68,10 @@ export const readyIds = computed(() => {
   const servers = report.value?.pools.flatMap(pool => pool.servers) ?? []
   return new Set(servers.filter(({ state }) => state === 'ready').map(({ id }) => id))
 })
-/** The sample can be older than the report. So this leaves out the metrics that cannot be true any more. */
+/**
+ * The traffic sample to show. The sample can be older than the report, so metrics that contradict the
+ * report are removed, such as those of a server that is no longer ready.
+ */
 export const traffic = computed((): TrafficSample | undefined => {
   if (sample.value === undefined || isDown.value) return undefined
   const { total: all, servers } = sample.value
@@ -75,7 +87,7 @@ export const isFaultNew = computed(() => {
   const { status, sinceMs = 0 } = report.value?.summary ?? {}
   return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000
 })
-/** The class for metrics of requests that fail or wait. */
+/** The CSS class for the numbers of failed or waiting requests. */
 export const badClass = computed(() => (report.value?.summary.status === 'outage' ? 'hurt' : 'look'))
 export const shownMs = computed(() => past.value?.atMs ?? nowMs.value)
 /** `shownMs` in whole minutes, for views that need not change each second. */
@@ -83,7 +95,10 @@ export const shownMinuteMs = computed(() => Math.ceil(shownMs.value / MINUTE_MS)
 export const isLive = computed(() => wantedMs.value === undefined && contact.value === 'live')
 export const mayAct = computed(() => isLive.value && login.value?.role === 'operator')
 
-/** The range of the charts. It has the time that is shown. */
+/**
+ * The time range of the charts. `10m` is widened to `1h` if the user looks further back than ten
+ * minutes.
+ */
 export const range = computed(() => {
   const isEarlier = past.value !== undefined && nowMs.value - past.value.atMs > 10 * MINUTE_MS
   return isEarlier && wantedRange.value === '10m' ? '1h' : wantedRange.value

@@ -4,7 +4,10 @@ import { summaryLine } from '../../cluster/api/summary.ts'
 import { type Contact, contact, liveReport, nowMs, past, refusal } from './state.ts'
 import { clock } from './words.ts'
 
-/** The agent's summary. Without contact, the summary says so: an old "All is well" must not stay. */
+/**
+ * The agent's current summary. If contact is lost, a message about the loss replaces it, so that an
+ * outdated "All is well" does not stay on the page.
+ */
 export const liveSummary = computed((): Summary => {
   const report = liveReport.value
   if (refusal.value !== undefined) return unknown('This page needs a key.', '', refusal.value)

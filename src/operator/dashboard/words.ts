@@ -1,4 +1,4 @@
-/** Turns numbers and foreign texts into words for people. */
+/** Formats numbers, times and untrusted texts for display. */
 
 import type { Range } from '../../cluster/api/index.ts'
 import { shorten } from '../../base/tools/format.ts'
@@ -50,7 +50,7 @@ export function percent(share: number): string {
   return `${Math.round(share * 100)} %`
 }
 
-/** Adds a full stop, unless the text is empty or has its end already. */
+/** Adds a full stop, unless the text is empty or already ends like a sentence. */
 export function sentence(text: string): string {
   return /[.!?…]$|^$/.test(text) ? text : `${text}.`
 }

@@ -19,7 +19,10 @@ export interface ImportDifference {
   readonly effect: ImportEffect
 }
 
-/** The worst comes last, so that it stays on the screen. */
+/**
+ * The heading for each effect, in print order. The worst effect comes last, so that it stays on the
+ * screen.
+ */
 const HEADINGS: Readonly<Record<ImportEffect, string>> = {
   none: 'Good to know:',
   behaviour: 'This changes what happens:',
@@ -28,7 +31,10 @@ const HEADINGS: Readonly<Record<ImportEffect, string>> = {
 
 const TEXT_CHARS_MAX = 100
 
-/** Lists the differences for people: by effect, and each advice once, below its lines. */
+/**
+ * Formats the differences for the terminal, grouped by effect. Lines with the same advice are listed
+ * together, with the advice below them.
+ */
 export function differencesText(differences: readonly ImportDifference[]): string {
   const byEffect = groupBy(differences, ({ effect }) => effect)
   const parts = Object.entries(HEADINGS).flatMap(([effect, heading]) => {
@@ -39,7 +45,10 @@ export function differencesText(differences: readonly ImportDifference[]): strin
   return parts.join('\n')
 }
 
-/** Returns the last sentence of an import that must write nothing. Undefined if it may go on. */
+/**
+ * Returns the final error message if the differences forbid the import. Undefined if the import may go
+ * on.
+ */
 export function obstacleIn(
   differences: readonly ImportDifference[],
   isAccepted: boolean,

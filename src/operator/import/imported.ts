@@ -18,11 +18,12 @@ export interface ImportHost {
   /** @param user a name or a number */
   findAccount(user: string): Pick<Account, 'name' | 'gid' | 'home'> | undefined
   /**
-   * Lists the users besides root who can change a path, the nearest one first. `undefined` stands for a
-   * group, for all users, or for a number without a user. Empty if the import does not run as root.
+   * Lists the users besides root who can change a path or its parent directories, the nearest first. An
+   * entry is `undefined` for a group, for all users, or for a user ID without an account. The list is
+   * empty if the import does not run as root.
    */
   writersOf(path: string): readonly (string | undefined)[]
-  /** @param group a name or a number. @returns its number */
+  /** Returns the ID of a group, which is given by name or by ID. */
   findGroup(group: string): number | undefined
 }
 
@@ -41,7 +42,7 @@ export interface Imported {
   readonly explain?: (output: string, name: string) => ImportDifference[]
   readonly pools?: ReadonlyMap<string, ImportedSettings>
   readonly services?: ReadonlyMap<string, ImportedSettings>
-  /** Values of variables that are a part of a command now. They are never printed. */
+  /** The values of variables that the import has inserted into commands. They are never printed. */
   readonly secrets?: readonly string[]
   /** The commands that end the old program before the agent starts. */
   readonly stopCommands?: readonly string[]

@@ -14,7 +14,7 @@ export interface YamlOptions {
   readonly key?: string | undefined
   /** Hosts that run Muster already. */
   readonly join?: readonly string[] | undefined
-  /** Written only into the file of a balancer. */
+  /** The value for `cluster.balancer_key`. It is written only into the file of a balancer. */
   readonly balancerKey?: string | undefined
   /** The pool for services that have a port and no pool. */
   readonly pool?: string | undefined
@@ -63,7 +63,10 @@ export function addToMusterYaml(imported: readonly Imported[], options: YamlOpti
   return document.toString({ lineWidth: 0 })
 }
 
-/** Returns a `muster.yaml` that may be printed: `***` stands for keys, values of variables, and commands with such values. */
+/**
+ * Returns a `muster.yaml` that is safe to print. `***` replaces secret keys, the values of variables,
+ * and commands that contain such values.
+ */
 export function yamlWithoutSecrets(text: string, imported: readonly Imported[]): string {
   // In a command, a value may be split into words, and its quotes may be escaped.
   const pieces = imported.flatMap(({ secrets = [] }) =>

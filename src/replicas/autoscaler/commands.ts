@@ -1,4 +1,7 @@
-/** Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the event log. */
+/**
+ * Runs `muster scale NAME NUMBER` and `muster scale NAME --auto`, and writes the outcomes to the event
+ * log.
+ */
 import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
 import { hintFor, messageOf, say } from '../../base/tools/index.ts'
 import { poolsIn } from '../../cluster/tags/index.ts'
@@ -31,7 +34,7 @@ interface ScaleRequest {
   readonly user?: string | undefined
 }
 
-/** Returns the API's handlers that set and end a number by hand. */
+/** Returns the API handlers that set and remove a manual replica count. */
 export function scaleCommands(deps: CommandDeps): Partial<Handlers> {
   return {
     'POST /v1/scale': request => runAndRecord(request, deps),

@@ -5,13 +5,15 @@ export interface Demand {
   readonly service?: string | undefined
   readonly min: number
   readonly max: number
-  /** The number that this balancer asks for, from `min` to `max`. `muster scale` does not change it. */
+  /**
+   * The replica count that this balancer wants, from `min` to `max`. `muster scale` does not change it.
+   */
   readonly wanted: number
   /** The replicas that the traffic needs now, with 10 % to spare. Not rounded, and not limited. */
   readonly need: number
   /** The replicas that serve. */
   readonly ready: number
-  /** The mean of 5 s, on all balancers together. */
+  /** The request rate of all balancers together, averaged over 5 s. */
   readonly requestsPerSecond: number
   readonly reason: DemandReason
   /** The alerts about this pool's scaling. The list is empty if all is well. */
@@ -20,35 +22,48 @@ export interface Demand {
 
 /** The reason for the value of `wanted`. */
 export type DemandReason =
-  /** `wanted` is `need`, rounded up. Or it is one more, while `need` is less than 5 % below a whole number. */
+  /**
+   * `wanted` is `need`, rounded up. It can stay one higher while `need` is less than 5 % below a whole
+   * number. For example, a `need` of 2.9 keeps 4 replicas.
+   */
   | { readonly code: 'traffic' }
   /** `min` and `max` are equal. */
   | { readonly code: 'fixed' }
   /** The traffic needs fewer than `min`, or more than `max`. */
   | { readonly code: 'min' | 'max' }
-  /** More were needed `agoMs` ago. If that does not happen again, the number falls in `fallsInMs`. */
+  /** More replicas were needed `agoMs` ago. Without a new peak, `wanted` falls in `fallsInMs`. */
   | { readonly code: 'earlier-peak'; readonly agoMs: number; readonly fallsInMs: number }
   /** The number does not fall while most requests fail, or while a deploy runs. */
   | { readonly code: 'failing' | 'deploy' }
   /** More replicas have not answered more requests, so the number rises no further. */
   | { readonly code: 'no-help' }
-  /** `min` is 0, and nobody has come. The next request starts a replica. */
+  /**
+   * The pool is scaled to zero: `min` is 0, and no request has come. The next request starts a replica.
+   */
   | { readonly code: 'asleep' }
-  /** A request has just ended that sleep. */
+  /** A request has just arrived at a pool that was scaled to zero. */
   | { readonly code: 'woken' }
 
-/** An alert that more replicas are needed, but cannot help or start. Requests *wait* in HAProxy's queue, or inside the servers. A wait counts after 10 s. */
+/**
+ * An alert that the pool is overloaded, and scaling cannot fix it. "Requests wait" means that they have
+ * been queuing for at least 10 s, in HAProxy or inside the servers.
+ */
 export type DemandAlert =
   /** Requests wait, and `max` replicas serve. */
   | 'at-max'
-  /** Requests wait while the processors idle, and there is no `concurrency`. So the number does not rise. */
+  /**
+   * Requests wait while the processors idle, and there is no `concurrency`. So the number does not rise.
+   */
   | 'needs-concurrency'
   /** The replicas are full, and more of them have not helped. Something behind them may be slow. */
   | 'no-help'
   /** On every host, the replicas wait for a processor. Only another host can help. */
   | 'hosts-busy'
 
-/** Sets the reason `deploy` while a deploy runs. The rule's last result cannot know that, because the deploy may have ended since. */
+/**
+ * Returns the demand with the reason `deploy`. Call it while a deploy runs. The rule does not set this
+ * reason itself, because the deploy may have ended since the rule's last step.
+ */
 export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
   const { code } = demand.reason
   return code === 'fixed' || code === 'asleep' ? demand : { ...demand, reason: { code: 'deploy' } }

@@ -12,7 +12,10 @@ export class NumberHistory {
     this.#eventLog = eventLog
   }
 
-  /** Records each change of the desired replicas. The first value of a service is not recorded, because there is no earlier one to compare it with. */
+  /**
+   * Records each change of the desired replicas. The first value of a service is not recorded, because
+   * there is no earlier one to compare it with.
+   */
   note(all: readonly Replicas[]): void {
     for (const { name: service, pool, desired: after, why } of all) {
       const before = this.#numbers.get(service) ?? after

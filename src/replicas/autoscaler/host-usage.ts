@@ -30,12 +30,18 @@ type Measurement = Omit<ReplicaUsage, 'downAfterMs' | 'concurrency'>
 
 /** The time for which a measurement is cached. All balancers that ask within it get the same answer. */
 const SHARED_MS = 1_500
-/** The maximum age of the sample that a measurement is compared with. A mean over a longer time would hide that traffic has just begun. */
+/**
+ * The maximum age of the sample that a measurement is compared with. A mean over a longer time would
+ * hide that traffic has just begun.
+ */
 const SAMPLE_AGE_MS_MAX = 6_000
-/** New workers of a replica are found after this time, or when one has ended. */
+/**
+ * The interval between two searches for the processes of the replicas. A search also runs when a known
+ * process has exited.
+ */
 const SEARCH_EVERY_MS = 15_000
 
-/** Tells balancers how full this host's replicas are. Does nothing while nobody asks. */
+/** Measures the load of this host's replicas when a balancer asks for it. Does nothing otherwise. */
 export class HostUsage {
   readonly #deps: UsageDeps
   /** The last sample of each service, by its name. */
@@ -64,7 +70,10 @@ export class HostUsage {
     return shared.answer.then(measurement => ({ ...settings, ...measurement }))
   }
 
-  /** Measures the serving replicas of a service. A start, or the end of a drain, says nothing about the cost of a request. */
+  /**
+   * Measures the serving replicas of a service. Starting and draining replicas are left out, because
+   * their load says nothing about the cost of a request.
+   */
   async #measure({ service, withBacklog }: RequestOf<'GET /v1/usage'>): Promise<Measurement> {
     const isServing = ({ name, spec, state }: ServiceStatus) =>
       state === 'ready' && spec.scale !== undefined && (spec.replicaOf ?? name) === service
@@ -120,8 +129,8 @@ export class HostUsage {
 }
 
 /**
- * Returns how full a replica was, from 0 to 1. On a busy host it never gets all its cores. But it is
- * full all the same if it either runs or waits for a processor.
+ * Returns a replica's load, from 0 to 1, in two parts: CPU use and CPU wait. The wait is part of the
+ * load, because on a busy host even a fully loaded replica never gets all its cores.
  */
 export function loadOf(
   { cores, times }: Omit<Replica, 'pids'>,

@@ -1,6 +1,7 @@
 /**
- * scaling: says how many replicas the traffic needs, or an operator wants. The number rises at once and falls
- * slowly. It does not run away when more replicas do not help. The rule is pure; the simulator runs it, too.
+ * autoscaler: says how many replicas the traffic needs, or an operator wants. The number rises at once
+ * and falls slowly. It stops rising when more replicas do not help. The scaling rule is pure, and the
+ * simulator runs it, too.
  */
 export type { Demand, DemandReason, DemandAlert } from './demand.ts'
 export { HostUsage } from './host-usage.ts'

@@ -6,7 +6,10 @@ import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { ServiceSpec } from '../../host/supervisor/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 
-/** After this node has lost the `scale` of a name, it watches for this long whether all other members lose it, too. */
+/**
+ * When `scale` is removed from a service or pool on this node, the node watches the other members for
+ * this long. If they all remove it too, the number from `muster scale` is deleted.
+ */
 const REMOVAL_MS = 60_000
 
 interface OverridesDeps {
@@ -20,7 +23,10 @@ export class Overrides {
   readonly #deps: OverridesDeps
   readonly #table: Table<number>
   #ownNames: readonly string[]
-  /** Maps each name that has lost its `scale` on this node to the end of `REMOVAL_MS`. */
+  /**
+   * The services and pools whose `scale` was removed on this node, each with the end of its
+   * `REMOVAL_MS`.
+   */
   readonly #removedUntilMs = new Map<string, number>()
 
   /** @param ownNames see `scaledNamesIn` */
@@ -46,7 +52,10 @@ export class Overrides {
     return number === undefined ? this.#table.delete(name) : this.#table.set(name, number)
   }
 
-  /** Ends the number of a name when the last member has removed its `scale`. */
+  /**
+   * Sets the names of the services and pools that have `scale` on this node. A number from
+   * `muster scale` is deleted when no member has `scale` for its name any more.
+   */
   configure(ownNames: readonly string[]): void {
     const untilMs = this.#deps.clock.nowMs() + REMOVAL_MS
     for (const name of this.#ownNames) this.#removedUntilMs.set(name, untilMs)

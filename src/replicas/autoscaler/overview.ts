@@ -22,10 +22,16 @@ interface Problem {
   readonly detail?: string | undefined
 }
 
-/** The timeout for other agents' answers. It is short, because a person waits, and the tags have the numbers anyway. */
+/**
+ * The timeout for other agents' answers. It is short, because a person waits, and the tags have the
+ * numbers anyway.
+ */
 const ANSWER_MS_MAX = 1_500
 
-/** Shows any node how many replicas there are, where, and why. It reads the tags, and asks others for the rest. */
+/**
+ * Reports how many replicas there are, where they run, and why. It works on any node: it reads the
+ * members' tags, and asks other agents for the details.
+ */
 export class Overview {
   readonly #deps: OverviewDeps
 
@@ -33,7 +39,7 @@ export class Overview {
     this.#deps = deps
   }
 
-  /** Returns the things that only this node knows, for other agents. */
+  /** Returns this node's demands and start problems, for other agents. The tags lack these details. */
   own(): OwnScale {
     const { demands, problems } = this.#deps
     const details = problems().flatMap(({ service, detail }) => (detail ? { service, detail } : []))
@@ -46,8 +52,9 @@ export class Overview {
   }
 
   /**
-   * Like `known`, but asks the balancers for the traffic, and hosts why their starts fail. Never throws.
-   * @param name the service or pool that matters. Default: all
+   * Like `known`, but also asks the balancers for their traffic, and asks hosts why their starts fail.
+   * Never throws.
+   * @param name the service or pool to ask about. Default: all
    */
   async ask(name = ''): Promise<Replicas[]> {
     const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
@@ -79,7 +86,7 @@ export class Overview {
     }
   }
 
-  /** Returns the hosts whose starts fail, and the balancers unless this node is one. */
+  /** Returns the hosts whose starts fail. If this node is not a balancer, also returns the balancers. */
   #nodesToAsk(name: string): string[] {
     const { serf, demands } = this.#deps
     const balancers = this.#sources().members.filter(

@@ -7,7 +7,9 @@ export type PoolCounts = RequestOf<'POST /v1/counts'>['body']['pools'][number]
 /** The counts of one pool on one balancer in one second. `Second` explains the fields. */
 export type Counts = Omit<PoolCounts, 'pool'>
 
-/** The counts of one pool on this balancer in one second, with its servers that take requests. */
+/**
+ * The counts of one pool on this balancer in one second. `ready` is the number of servers in traffic.
+ */
 export type OwnCounts = Counts & { readonly ready: number }
 
 /** Turns the sample of a pool and of its servers into the counts of one second. */

@@ -21,7 +21,7 @@ export class Peaks {
     return this.#peaks[0]?.replicas ?? 0
   }
 
-  /** Returns the time since at least this number was needed. */
+  /** Returns how long ago the traffic last needed at least this many replicas. */
   ageMsOf(replicas: number): number {
     return this.#nowMs - (this.#peaks.findLast(peak => peak.replicas >= replicas)?.atMs ?? this.#nowMs)
   }

@@ -8,21 +8,27 @@ import { type Recommendation, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
-/** The counts of another balancer, and the answers of hosts, are used for so many seconds. */
+/** The maximum ages, in seconds, of another balancer's counts and of a host's usage report. */
 const COUNTS_SECONDS_MAX = 3
 const USAGE_SECONDS_MAX = 5
-/** Hosts are asked once in so many seconds. Without traffic, only their settings are of interest. */
+/**
+ * The seconds between two usage requests to the hosts, with and without traffic. Without traffic, only
+ * the hosts' settings are of interest.
+ */
 const ASK_SECONDS = { busy: 2, quiet: 30 }
-/** The traffic counts as over after this time. */
+/** A pool is quiet after this many seconds without traffic. */
 const QUIET_SECONDS = 10
 /** A host is busy if its replicas wait for a processor for this share of their time. */
 const BUSY_WAIT_SHARE = 0.25
 
-/** Scales one pool on one balancer: collects what the other agents report, and gives it to the rule. Pure. */
+/**
+ * Scales one pool on one balancer: collects what the other agents report, and gives it to the rule.
+ * Pure.
+ */
 export class PoolScaler {
   pool: ScaledPool
   readonly #rule = new ScalingRule()
-  /** Undefined before the first second. */
+  /** The latest result of the scaling rule. Undefined before the first call of `step`. */
   #advice: Recommendation | undefined
   #seconds = 0
   #usedAt = Number.NEGATIVE_INFINITY
@@ -31,9 +37,9 @@ export class PoolScaler {
   readonly #otherCounts = new Map<string, { readonly counts: Counts; readonly at: number }>()
   /** The last answer of each host. */
   readonly #usages = new Map<string, { readonly usage: ReplicaUsage; readonly at: number }>()
-  /** The members whose number has been taken over. */
+  /** The members whose replica count `takeOver` has already adopted. */
   #known: ReadonlySet<string> = new Set()
-  /** The end of the last sleep. Undefined as soon as a server is up. */
+  /** The second in which the pool woke up from zero replicas. Undefined as soon as a server is up. */
   #wokenAt: number | undefined
 
   constructor(pool: ScaledPool) {
@@ -49,8 +55,9 @@ export class PoolScaler {
   }
 
   /**
-   * True while requests should wait for the first replica after a sleep. A host counts a start as failed after
-   * three crashes, or after `ready.timeout`. A command or an orchestrator does not tell, so it gets `scale.timeout`.
+   * True while a pool starts from zero replicas, so that requests should wait for the first replica. A
+   * host reports a failed start after three crashes, or after `ready.timeout`. A command or an
+   * orchestrator reports no failed starts, so the wait ends after `scale.timeout`.
    */
   isStarting(): boolean {
     const { min, settings, locals } = this.pool
@@ -71,9 +78,10 @@ export class PoolScaler {
   }
 
   /**
-   * Takes over the number of each member once. So a balancer that starts removes no replica, and
-   * balancers do not keep each other's numbers up for ever.
-   * @param numbers by member
+   * Adopts each member's replica count as a recent need, so that a balancer that starts removes no
+   * replica. Each member is adopted only once. Otherwise balancers would keep each other's counts high
+   * for ever.
+   * @param numbers the replica counts, by member
    */
   takeOver(numbers: ReadonlyMap<string, number>): void {
     for (const [member, number] of numbers) if (!this.#known.has(member)) this.raiseTo(number)
@@ -85,7 +93,10 @@ export class PoolScaler {
     this.#known = new Set([...this.#known].filter(name => names.has(name)))
   }
 
-  /** Ends a sleep at once, because a request waits. @returns false if the pool did not sleep */
+  /**
+   * Scales a pool from zero to one replica at once, because a request waits.
+   * @returns false if the pool was not at zero, or if its `max` is 0
+   */
   wake(): boolean {
     if (this.#advice?.wanted !== 0 || this.pool.max === 0) return false
     this.raiseTo(1)
@@ -106,7 +117,7 @@ export class PoolScaler {
       if (locals.size > 0 && !locals.has(host)) this.#usages.delete(host)
   }
 
-  /** Returns the question for the hosts, if it is time for one. */
+  /** Returns the usage request to send to the hosts. Undefined if no request is due. */
   nextQuestion(): RequestOf<'GET /v1/usage'> | undefined {
     const { service } = this.pool
     const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
@@ -116,7 +127,10 @@ export class PoolScaler {
     return { service, withBacklog: this.#isCrowded && this.concurrency() === undefined }
   }
 
-  /** Lets one second pass. @param state.running the servers, with those whose checks fail */
+  /**
+   * Runs the scaling rule for one second.
+   * @param state.running the number of running servers, including those whose checks fail
+   */
   step(own: OwnCounts, state: { isDeploying: boolean; running?: number }): void {
     this.#seconds++
     const ready = Math.max(own.ready, state.running ?? 0)
@@ -140,7 +154,7 @@ export class PoolScaler {
     if (own.ready > 0 || this.#advice.wanted === 0) this.#wokenAt = undefined
   }
 
-  /** Takes a number as if the traffic had needed it just now. */
+  /** Raises the wanted replicas to this number, as if the traffic had needed so many just now. */
   raiseTo(replicas: number): void {
     const wanted = Math.min(replicas, this.pool.max)
     this.#rule.raiseTo(wanted)
@@ -184,7 +198,10 @@ export function isUsed({ arrived, good, failed, inFlight, tunnels }: Counts): bo
   return arrived + good + failed + inFlight + tunnels > 0
 }
 
-/** Adds up the answers of the hosts. The replicas of a silent host count like the others. */
+/**
+ * Adds up the CPU usage that the hosts report. For the replicas of a host that has not answered, it
+ * assumes the average of the measured replicas.
+ */
 function processorsOf(
   byHost: ReadonlyMap<string, ReplicaUsage>,
   locals: ReadonlyMap<string, LocalReplicas>,

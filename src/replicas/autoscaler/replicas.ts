@@ -8,7 +8,7 @@ import { type ScaleReason, toSentence } from './sentences.ts'
 /** The replicas of one service, or of one pool whose replicas a command runs. */
 export interface Replicas {
   readonly name: string
-  /** Undefined for a worker. */
+  /** The pool that sends requests to the replicas. Undefined for a worker, which has no pool. */
   readonly pool: string | undefined
   readonly min: number
   readonly max: number
@@ -23,13 +23,13 @@ export interface Replicas {
   readonly lostHosts: readonly ReplicaHost[]
   /** The node that says it has completed the last deploy. Undefined if no deploy is known. */
   readonly deployedBy?: string | undefined
-  /** Undefined if no balancer has told it. */
+  /** The replicas that the traffic needs, with the reason. Undefined if no balancer has reported it. */
   readonly demand: Demand | undefined
 }
 
 export interface ReplicaHost extends LocalReplicas {
   readonly name: string
-  /** The words of the engine or of a replica that explain `unschedulable`. */
+  /** The error message of the container engine or of a replica that explains `unschedulable`. */
   readonly detail?: string | undefined
 }
 

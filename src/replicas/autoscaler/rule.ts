@@ -1,6 +1,6 @@
 /**
- * The rule: replicas = request rate × measured cost of a request, plus 10 %. Up at once, down slowly.
- * docs/decisions/0027 has the reasons.
+ * The scaling rule: replicas = request rate × measured cost of a request, plus 10 %. The number rises at
+ * once and falls slowly. docs/decisions/0027 has the reasons.
  */
 import { sumOf } from '../../base/tools/index.ts'
 import type { Demand, DemandReason, DemandAlert } from './demand.ts'
@@ -12,79 +12,115 @@ export interface RuleSettings {
   readonly downAfterMs: number
   /** The last replica stays at least this long after the last request. Default 0. */
   readonly sleepAfterMs?: number
-  /** The requests that a replica works on at once. Undefined if only its processor limits it. */
+  /** How many requests a replica can work on at once. Undefined if only the CPU limits a replica. */
   readonly concurrency: number | undefined
 }
 
 /** The measurements of one pool in one second, on all balancers and hosts together. */
 export interface Second {
-  /** Requests that have begun, have got a good answer, and have failed. */
+  /** The number of new requests. `good` and `failed` count the requests that have ended. */
   readonly arrived: number
   readonly good: number
   readonly failed: number
-  /** Requests without a complete answer, also those that wait. Without tunnels. */
+  /**
+   * The requests that have no complete answer yet, including queued requests. Tunnels are not included.
+   */
   readonly inFlight: number
   /**
-   * The part of `inFlight` that is above `concurrency` on its replica. Default 0. After a surge, the old
-   * replicas keep their long queues while new ones idle. That must not look as if all were full.
+   * The requests in `inFlight` that exceed the `concurrency` of their replica. Default 0. They do not
+   * count as work: after a surge, old replicas keep long queues while new replicas are idle. Counting
+   * these queues would make all replicas look full.
    */
   readonly excess?: number
   /** Requests that are known to wait for a busy replica. Default 0. */
   readonly queued?: number
-  /** Open WebSockets. They cost nothing, but keep the last replica. Default 0. */
+  /** The number of open WebSockets. They add no cost, but keep the last replica running. Default 0. */
   readonly tunnels?: number
   /** The replicas that serve. */
   readonly ready: number
-  /** Their processor time, in replicas: one that uses all its cores counts as 1. Undefined if not measured. */
+  /**
+   * The CPU use of the serving replicas together. A replica that uses all its cores adds 1. Undefined if
+   * it was not measured.
+   */
   readonly cpu: number | undefined
-  /** The time in which they have waited for a processor, in the same unit. Default 0. */
+  /** The time that the serving replicas have waited for a CPU, in the same unit as `cpu`. Default 0. */
   readonly cpuWait?: number
-  /** True if the replicas wait for a processor on every host that could take one more. */
+  /** True if the replicas wait for a CPU on every host that has capacity for another replica. */
   readonly areHostsBusy?: boolean
   readonly isDeploying?: boolean
 }
 
 export type Recommendation = Omit<Demand, 'pool' | 'service'>
 
-/** The window of the arrival rate. Arrivals show a rise and its size at once, but processor time stops at 100 %. */
+/**
+ * The request rate is averaged over this many seconds. The rule uses this rate, because it shows the
+ * full size of a surge at once. CPU use cannot show that, because it stops at 100 %.
+ */
 const RATE_SECONDS = 5
 const FULL_SECONDS = 10
-/** The window of a request's mean cost. It is long, because one sample of the requests in flight is noisy. */
+/**
+ * The cost of a request is averaged over this many seconds. The window is long, because a single sample
+ * of the requests in flight is noisy.
+ */
 const COST_SECONDS = 60
-/** The factor for spare capacity. It is small, because the highest rate of `down_after` adds more where the traffic is rough. */
+/**
+ * The factor for spare capacity: 10 %. It can be small, because the rule also keeps the peak of the last
+ * `down_after`. With bursty traffic, that peak adds more spare capacity.
+ */
 const SPARE = 1.1
-/** A need must be this far below a whole number before a replica goes. Else a need of about 3.0 would flap. */
+/**
+ * The margin for scaling down: the need must be 5 % below a whole number before a replica is removed.
+ * Otherwise a need of about 3.0 would flap between 3 and 4 replicas.
+ */
 const FALL_MARGIN = 1.05
 /** The tolerance for rounding errors: `n / FALL_MARGIN * FALL_MARGIN` can be a little more than `n`. */
 const ROUNDING = 1e-9
 const FULL_SHARE = 0.9
 const IDLE_SHARE = 0.7
-/** A trial may double the replicas. It has helped if replicas and answers have both grown by half. */
+/**
+ * The limits of a `Trial`. It may double the replicas. It has helped if the replicas and the good
+ * answers have both grown by 50 %.
+ */
 const TRIAL = { growthMax: 2, gainMin: 1.5 }
-/** The time without overload after which an overload counts as over. New replicas take a moment to fill, and to be measured. */
+/**
+ * An overload counts as over when the replicas have not been full for this many seconds. New replicas
+ * need a moment to get their load, and to be measured.
+ */
 const RECOVERY_SECONDS = 15
 const WAIT_SECONDS = 10
-/** The limit of one rise, until the new replicas serve. A burst of two seconds must not order `max` machines. */
+/**
+ * Limits scaling up to 4 times the serving replicas, but always allows 8 replicas. Otherwise a burst of
+ * two seconds could order `max` machines.
+ */
 const RISE = { timesMax: 4, always: 8 }
 
-/** `busy` is in replicas. `idle` is 1 if the processors are known to have time to spare, else 0. */
+/**
+ * The values of one second. `busy` is the load, where 1 is one fully used replica. `idle` is 1 if the
+ * measured CPU use leaves time to spare, else 0.
+ */
 type Sample = Record<'arrived' | 'good' | 'failed' | 'inFlight' | 'ready' | 'busy' | 'idle', number>
 
-/** A trial doubles the replicas once, to see whether more of them help. Counters alone cannot tell heavier requests from a full database. */
+/**
+ * A test during an overload: the rule doubles the replicas once, to see whether more replicas help. The
+ * counters alone cannot distinguish heavier requests from an overloaded database.
+ */
 interface Trial {
   readonly ready: number
-  /** Good answers a second, before more replicas came. */
+  /** The good answers per second before the trial added replicas. */
   good: number
   seconds: number
-  /** The time for which more replicas have served without a gain. */
+  /** The seconds for which the doubled replicas have served without enough gain in good answers. */
   secondsInVain: number
 }
 
 /** The rule for one pool. It has no clock: each call of `step` is one second. */
 export class ScalingRule {
-  /** The newest is last. */
+  /** The samples of the last `FULL_SECONDS` seconds, oldest first. */
   #samples: readonly Sample[] = []
-  /** A request costs `busy / good` seconds of a replica, and lasts `open / good` seconds. Old seconds fade. */
+  /**
+   * Moving sums for the cost of a request, in which old seconds lose weight. A request uses a replica
+   * for `busy / good` seconds, and stays open for `open / good` seconds.
+   */
   readonly #cost = { busy: 0, open: 0, good: 0 }
   #trial: Trial | undefined
   readonly #peaks = new Peaks()
@@ -95,7 +131,7 @@ export class ScalingRule {
   /** The requests in flight when they began to pile up. */
   #pileStart: number | undefined
 
-  /** Takes a number as if the traffic had needed it just now. */
+  /** Raises the wanted replicas to this number, as if the traffic had needed so many just now. */
   raiseTo(replicas: number): void {
     this.#peaks.add(replicas)
     this.#wanted = Math.max(this.#wanted, replicas)
@@ -143,12 +179,18 @@ export class ScalingRule {
     return { min, max, wanted: this.#wanted, ...metrics, reason, alerts }
   }
 
-  /** Returns the ready replicas that the rule builds on. It leaves out a surplus, which hosts can run for a moment. */
+  /**
+   * Returns the number of ready replicas, but at most the wanted number, and at least 1. Hosts can run
+   * extra replicas for a moment, and the rule must ignore those.
+   */
   #countedOn({ ready }: Second): number {
     return Math.max(1, Math.min(ready, this.#wanted))
   }
 
-  /** True if the requests would need half of the replicas, if they succeeded. A trickle of errors holds no peak. */
+  /**
+   * True if the arriving requests would need at least half of the wanted replicas, had they succeeded.
+   * Only then do failures count as an outage. So a few errors do not prevent scaling down.
+   */
   #wouldNeedHalf({ arrived }: Sample): boolean {
     const { busy, good } = this.#cost
     return good === 0 || (2 * SPARE * arrived * busy) / Math.max(1, good) >= this.#wanted
@@ -159,7 +201,10 @@ export class ScalingRule {
     return this.#samples.length === FULL_SECONDS && busy >= FULL_SHARE * ready
   }
 
-  /** Updates the mean cost of a request. Seconds without requests do not count. Otherwise a quiet night would be the cost of the first request. */
+  /**
+   * Updates the mean cost of a request. Skips seconds without requests. Otherwise the idle load of a
+   * quiet night would be charged to the first request.
+   */
   #learnCost({ busy }: Sample, { good, inFlight, tunnels = 0, ready }: Second): void {
     if (ready === 0 || good + inFlight + tunnels === 0) return
     this.#cost.open += inFlight + tunnels - this.#cost.open / COST_SECONDS

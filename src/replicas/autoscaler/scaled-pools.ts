@@ -11,7 +11,7 @@ export type ScaledSettings = Pick<PoolSettings, 'scale' | 'max_connections' | 'm
 export interface ScaledPool {
   readonly name: string
   readonly settings: ScaledSettings
-  /** Undefined if the pool has its own `scale`. */
+  /** The service whose replicas are scaled. Undefined if the pool has its own `scale`. */
   readonly service: string | undefined
   readonly min: number
   readonly max: number
@@ -77,7 +77,10 @@ export function scaledPoolsOf(
   })
 }
 
-/** Joins the announcements of a service's hosts. Failed hosts give the limits only while no host is alive, so the number outlasts a broken network. */
+/**
+ * Merges what the hosts of a service announce. `min` and `max` come from the alive hosts. If no host is
+ * alive, they come from the failed hosts, so that the replica count survives a network failure.
+ */
 function serviceOf(service: string, all: readonly HostService[]) {
   const alive = all.filter(({ isAlive }) => isAlive)
   const limits = (alive.length > 0 ? alive : all).map(({ local }) => local)

@@ -25,26 +25,32 @@ interface ScalingDeps {
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>
   readonly balancer: Pick<Balancer, 'onWait' | 'setStartingPools' | 'status'>
-  /** Returns the balancer's pools in force. */
+  /** Returns the current settings of the balancer's pools. */
   readonly pools: () => Readonly<Record<string, ScaledSettings>>
   readonly onSettings: (listener: () => void) => () => void
   readonly isDeploying: (service: string) => boolean
 }
 
-/** The options for requests to other agents. An answer after the timeout is of no use, because the next request is under way. */
+/**
+ * The options for requests to other agents. An answer after the timeout is of no use, because the next
+ * request is under way.
+ */
 const ASKING = { timeoutMs: 2_000, purpose: 'scale' } as const
 
 /**
- * Runs the rule on a balancer, and announces the wanted numbers in its tags. While no pool is scaled, it
- * does nothing. While HAProxy does not answer, the numbers stay.
+ * Runs the scaling rule on a balancer, and announces the wanted replica counts in the balancer's tags.
+ * Does nothing while no pool is scaled. The counts do not change while HAProxy does not answer.
  */
 export class Scaling {
   readonly #deps: ScalingDeps
   readonly #changes: Listeners
   readonly #scalers = new Map<string, PoolScaler>()
-  /** The servers of the last sample that had them. */
+  /** The latest counters of the servers. Not every sample includes them. */
   #servers: readonly ServerSample[] = []
-  /** The pools that had traffic in the last second. Other balancers hear once that it is over. */
+  /**
+   * The pools that had traffic in the last second. When a pool's traffic ends, its counts are sent once
+   * more, so that the other balancers see the end.
+   */
   #usedPools: ReadonlySet<string> = new Set()
   #announcedJson = '[]'
 
@@ -67,7 +73,10 @@ export class Scaling {
     return scaling
   }
 
-  /** Returns the demand of each pool that has its own `scale`, or a service with `min` below `max`. It is empty until HAProxy has answered. */
+  /**
+   * Returns the demand of each pool that has its own `scale`, or a service with `min` below `max`. It is
+   * empty until HAProxy has answered.
+   */
   demands(): readonly Demand[] {
     return [...this.#scalers.values()]
       .flatMap(scaler => scaler.demand() ?? [])
@@ -76,7 +85,10 @@ export class Scaling {
       )
   }
 
-  /** Reports a change of `demands`, except of their measured metrics. @returns a function that ends the reports */
+  /**
+   * Calls the listener when `demands` changes, but not if only the measured metrics change.
+   * @returns a function that removes the listener
+   */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
@@ -87,7 +99,7 @@ export class Scaling {
     this.#announce()
   }
 
-  /** Takes one second of another balancer's traffic. */
+  /** Receives the traffic counts of another balancer for one second. */
   hearCounts(balancer: string, pools: readonly PoolCounts[]): void {
     if (otherBalancers(this.#deps.serf).includes(balancer))
       for (const counts of pools) this.#scalers.get(counts.pool)?.hearCounts(balancer, counts)
@@ -115,7 +127,10 @@ export class Scaling {
     this.#announce()
   }
 
-  /** Returns the numbers of hosts and other balancers. A number that was forced is no need, and counts as 0. */
+  /**
+   * Returns the replica counts that the pool's hosts and the other balancers announce, by member. While
+   * `muster scale` sets the count, the hosts' counts are 0, because they say nothing about the traffic.
+   */
   #numbersOf(pool: ScaledPool, members: readonly SerfMember[]): Map<string, number> {
     const self = this.#deps.serf.local().name
     const isForced = this.#isForced(pool)
@@ -168,7 +183,10 @@ export class Scaling {
     })
   }
 
-  /** Sends this balancer's counts to the other balancers while it has traffic. They do not ask, so a quiet site causes no requests. */
+  /**
+   * Sends this balancer's counts to the other balancers while it has traffic. The counts are pushed, not
+   * polled, so a quiet site causes no requests between balancers.
+   */
   #tellBalancers(all: readonly PoolCounts[]): void {
     const { serf, peers } = this.#deps
     const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
@@ -202,7 +220,10 @@ export class Scaling {
   }
 }
 
-/** Counts the servers that run. In an overload, a server's backlog of connections can overflow, so that its checks fail. */
+/**
+ * Counts the running servers, including alive servers whose checks fail. In an overload, checks can fail
+ * only because the server's connection backlog overflows.
+ */
 function runningIn(servers: readonly ServerStatus[]): number {
   const isOverloaded = ({ liveness, reason }: ServerStatus) =>
     liveness === 'alive' && (reason.also?.code === 'checks-fail' || reason.code === 'ejected-flapping')

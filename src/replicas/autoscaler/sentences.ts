@@ -1,4 +1,4 @@
-/** Says why a service has its number of replicas, and why it cannot get it. */
+/** The sentences that explain a service's replica count, and the alerts about scaling that fails. */
 import {
   age,
   type AlertTypes,
@@ -15,9 +15,9 @@ import {
 /** The reason for the desired replicas of a service or pool. */
 export type ScaleReason =
   | { readonly code: 'scale-by-hand'; readonly name: string }
-  /** `unwatched`: no balancer wants a number for the pool. */
+  /** `scale-unwatched`: no balancer announces a replica count for the pool. */
   | { readonly code: 'scale-fixed' | 'scale-asleep' | 'scale-woken' | 'scale-unwatched' }
-  /** These balancers want the number. This node does not know their reason. */
+  /** The count comes from the listed balancers. This node does not know their reason. */
   | { readonly code: 'scale-wanted'; readonly balancers: readonly string[] }
   | { readonly code: 'scale-failing' | 'scale-deploy' | 'scale-no-help' }
   | (TrafficNeed & { readonly code: 'scale-traffic' | 'scale-min' | 'scale-max' })
@@ -33,7 +33,9 @@ export interface TrafficNeed {
   readonly need: number
 }
 
-/** A problem of a pool whose replicas somebody else runs. `caller` is the balancer that calls its command now. */
+/**
+ * A problem of a pool that is scaled by `scale.command`. `caller` is the balancer that runs the command.
+ */
 export type OrchestratorAlert = {
   readonly pool: string
   readonly replicas: number
@@ -43,7 +45,10 @@ export type OrchestratorAlert = {
   | { readonly code: 'scale-servers-missing'; readonly servers: number; readonly forMs: number }
 )
 
-/** A problem of a pool whose replicas an orchestrator runs. `replicas` is the orchestrator's number, and `wanted` is Muster's. */
+/**
+ * A problem of a pool whose replicas an orchestrator runs. `replicas` is the orchestrator's number, and
+ * `wanted` is Muster's.
+ */
 export type WorkloadAlert = { readonly pool: string } & (
   | { readonly code: 'scale-orchestrator-fails'; readonly problem: string }
   | ({
@@ -61,11 +66,14 @@ export type WorkloadAlert = { readonly pool: string } & (
     ))
 )
 
-/** A fault that keeps the number from following the traffic. */
+/** A fault that prevents the replica count from following the traffic. */
 export type ScalingAlert =
   | WorkloadAlert
   | OrchestratorAlert
-  /** The pool has more than one `scale`. All of `services` get the number of `first`, or of the pool's own `scale`. */
+  /**
+   * The pool has more than one `scale` setting. The `services` all get the replica count of the service
+   * `first`. If `first` is undefined, they get the count from the pool's own `scale`.
+   */
   | {
       readonly code: 'scale-conflict'
       readonly pool: string
@@ -152,7 +160,10 @@ export const SCALE_REASONS: Sentences<ScaleReason> = {
 
 export const toSentence = sentenceMaker<ScaleReason>({ code: { ...SCALE_REASONS } })
 
-/** Returns for example `140 requests/s need 4.6`. Rounds the need up, so that 4.02 explains five replicas. */
+/**
+ * Returns for example `140 requests/s need 4.6`. Rounds the need up, so that 4.02 explains five
+ * replicas.
+ */
 function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
   if (rate === 0) return 'No requests come'
   if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The traffic is not known'

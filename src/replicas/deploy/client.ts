@@ -1,7 +1,7 @@
 /**
- * Starts a release or waits for a restart on one host. A deploy does this for
- * each host, and `muster restart` and `muster apply` for one. This file loads nothing but the API's
- * client, so commands import it directly.
+ * Runs a release command on one host, or waits for a restart there. A deploy uses this for each host.
+ * `muster restart` and `muster apply` use it for a single host. Commands import this file directly,
+ * because it loads only the API's client.
  */
 import {
   AgentUnreachableError,
@@ -33,8 +33,8 @@ export interface DeployTarget {
 }
 
 /**
- * Lets a command reach a host through the socket of its own agent.
- * @param node default: the agent's own host
+ * Returns an `ask` function that reaches a host through the socket of the local agent.
+ * @param node the host to reach. Default: the local host
  */
 export function askThrough(socket: string, node: string | undefined): DeployTarget['ask'] {
   return (endpoint, request, signal) =>
@@ -47,9 +47,9 @@ const ROLLOUT_POLL_MS = 500
 const RELEASE_POLL_MS = 250
 
 /**
- * The states that count towards `STALL_TIMEOUT_MS`.
- * In these states, nothing goes on by itself: another server has to come back, balancers do not
- * confirm the new instance, replicas are missing in the ring, or the agent does not answer.
+ * The rollout states in which `STALL_TIMEOUT_MS` runs, because the host cannot make progress alone. It
+ * waits for another server to come back, for balancers to confirm the new instance, or for missing
+ * replicas in the ring. Or its agent does not answer.
  */
 const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent']
 
@@ -102,8 +102,8 @@ interface ReleaseOptions {
 }
 
 /**
- * Runs a service's command `release` to its end.
- * @returns `unknown` if its host no longer tells. The command may still run then
+ * Runs a service's `release` command, and waits until it ends.
+ * @returns `unknown` if the host stops reporting on the command. The command may still run then
  * @throws the API's error if the command does not begin
  */
 export async function runRelease(
@@ -154,13 +154,16 @@ async function followRelease(
   }
 }
 
-/** True if the agent, or that of the other host, does not answer or is starting. */
+/** True if the error means that the local or the remote agent does not answer, or is still starting. */
 export function isSilence(failure: unknown): boolean {
   if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
   return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)
 }
 
-/** True if the command that finishes this deploy needs `--no-release`: the release has run, or was left out. */
+/**
+ * True if an operator needs `--no-release` to finish this deploy. That is the case if the release
+ * command has already run, or was skipped.
+ */
 export function skipsRelease(
   deploy: Pick<DeployReport, 'hasRelease' | 'releaseHost' | 'release'>,
 ): boolean {

@@ -2,7 +2,10 @@ import { RefusedError } from '../../cluster/api/index.ts'
 import { joinNames, messageOf } from '../../base/tools/index.ts'
 import { readEnvFiles, type ServiceSpec } from '../../host/supervisor/index.ts'
 
-/** A variable's name is cut at this length. The application can often write the file, so a name can be any text. */
+/**
+ * The maximum length of a variable's name in a message. The application can often write to the file, so
+ * a name can be any text.
+ */
 const NAME_LENGTH_MAX = 64
 
 /** Reads the files of `env_file` again. @throws RefusedError if a file cannot be read */
@@ -15,7 +18,10 @@ export function withCurrentEnvFiles(spec: ServiceSpec): ServiceSpec {
   }
 }
 
-/** Tells for each changed file of `env_file` which variables differ. The values are secret. */
+/**
+ * Returns a sentence for each changed `env_file`. It names the variables that differ, but not their
+ * values, which are secret.
+ */
 export function envFileChanges(before: ServiceSpec, after: ServiceSpec): string[] {
   return (after.envFiles ?? []).flatMap(({ path, variables }) => {
     const old = before.envFiles?.find(file => file.path === path)?.variables

@@ -4,10 +4,13 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 
 export type DeployMember = Pick<SerfMember, 'name' | 'status' | 'tags'>
 
-/** The operations of a deploy on the hosts of the ring. `ask` calls this agent's own handlers directly. */
+/**
+ * The operations that a deploy needs on the hosts of the ring. For the local host, `ask` calls this
+ * agent's handlers directly.
+ */
 export interface DeployHosts extends Pick<PeerRequests, 'ask' | 'askEach'> {
   readonly members: () => readonly DeployMember[]
-  /** Reports each change of `members`. @returns a function that ends the reports */
+  /** Calls the listener when `members` changes. @returns a function that removes the listener */
   readonly onChange: (listener: () => void) => () => void
   /** Drains a server, as `muster drain` does. @throws the reason of a refusal */
   readonly drain: (request: RequestOf<'POST /v1/drain'>) => Promise<unknown>
@@ -18,7 +21,10 @@ export interface HostLoss extends Disposable {
   readonly signal: AbortSignal
 }
 
-/** Notices that a host fails or leaves. If it is lost already, the signal is aborted at once. */
+/**
+ * Returns a signal that aborts when a host has failed or left. It aborts at once if that has already
+ * happened.
+ */
 export function watchForLoss({ members, onChange }: DeployHosts, node: string): HostLoss {
   const lost = new AbortController()
   const check = () => {

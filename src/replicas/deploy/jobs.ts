@@ -24,12 +24,15 @@ interface JobsDeps {
   readonly file: StateFile<DeployState[]>
 }
 
-/** The last deploy of a service. It has a record as soon as it is planned. */
+/** The latest deploy of a service on this agent. It gets a `DeployRecord` as soon as it is planned. */
 interface Job {
   readonly id: string
   readonly interrupt: AbortController
   readonly begun: Promise<DeployBegun>
-  /** Another host has been told that no deploy runs here, so it may have begun its own. */
+  /**
+   * True if this agent has told another host that no deploy runs here. That host may have begun its own
+   * deploy since.
+   */
   hasYielded: boolean
 }
 
@@ -53,8 +56,9 @@ export class DeployJobs {
   }
 
   /**
-   * Reads the deploys of the last agent, and writes into the history how far those came that it has left.
-   * They are not continued: the files on the hosts may be others by now. Never rejects.
+   * Loads the deploys that the previous agent has saved. For each unfinished deploy, records in the
+   * event log how far it got. It is not resumed, because the files on the hosts may have changed. Never
+   * rejects.
    */
   async load(): Promise<void> {
     const { file, reported, log } = this.#deps
@@ -75,8 +79,10 @@ export class DeployJobs {
   }
 
   /**
-   * Plans a deploy and starts it. If one of this service runs already, on any host, returns that one.
-   * @throws NotFoundError, RefusedError, or the error of a host that does not answer. Nothing is restarted then
+   * Plans a deploy and starts it. If a deploy of this service already runs on any host, returns that
+   * deploy instead.
+   * @throws NotFoundError, RefusedError, or the error of a host that does not answer. Nothing is
+   * restarted then
    */
   begin(request: DeployRequest): Promise<DeployBegun> {
     const { id, service } = request
@@ -94,7 +100,10 @@ export class DeployJobs {
     return begun
   }
 
-  /** Tells how far a deploy is. Without an id, takes the newest of the service. @throws NotFoundError */
+  /**
+   * Returns the progress of a deploy. Without an id, uses the service's newest deploy.
+   * @throws NotFoundError
+   */
   async report({
     service,
     id,
@@ -118,16 +127,16 @@ export class DeployJobs {
     for (const job of this.#jobs.values()) if (job.id === id) job.interrupt.abort()
   }
 
-  /** Ends all deploys where they are, and tells the balancers and the history. Can be called twice. */
+  /** Aborts all deploys, and reports that to the balancers and the event log. Can be called twice. */
   async stop(): Promise<void> {
     this.#agentStop.abort(new Error('the agent that runs the deploy is stopping'))
     await Promise.all(this.#runs)
   }
 
   /**
-   * Decides between two hosts that begin a deploy of the same service.
-   * The one whose name comes first wins. It answers only
-   * when it has begun. The other one answers at once, and asks again before it begins.
+   * Resolves a race between this host and `rival`, which both want to deploy the same service. The host
+   * whose name sorts first wins. If this host wins, it delays its answer until its deploy has begun. If
+   * it loses, it answers at once, and checks the other hosts again before it begins.
    */
   async #meetRival(service: string, rival: string): Promise<void> {
     const job = this.#jobs.get(service)
@@ -171,7 +180,7 @@ export class DeployJobs {
     return planDeploy(request, ring, completeDeploys.numberOf(request.service), clock.wallMs())
   }
 
-  /** Looks for a deploy that another host runs. A host that does not answer counts as running none. */
+  /** Looks for a deploy of the service that another host runs. Ignores hosts that do not answer. */
   async #findElsewhere(service: string): Promise<DeployBegun | undefined> {
     const { hosts, node: rival } = this.#deps
     const { signal } = this.#agentStop

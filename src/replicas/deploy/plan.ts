@@ -6,27 +6,32 @@ import { spreadOf } from '../placement/index.ts'
 import { nextDeployNumber } from '../scheduler/index.ts'
 import type { DeployHosts, DeployMember } from './hosts.ts'
 
-/** An operator's wish to give a service its new version on all hosts. */
+/** An operator's request to give a service its new version on all hosts. */
 export type DeployRequest = RequestOf<'POST /v1/deploy'>
 
-/** The steps of a deploy: the release, one replica that is watched, then the hosts in groups. */
+/**
+ * The steps of a deploy: first the release command, then one canary replica, then the hosts in groups.
+ */
 export interface DeployPlan {
   /** The host that runs the service's command `release`. Undefined: none runs. */
   readonly releaseHost: string | undefined
-  /** True also if the operator leaves the release out. */
+  /** True if the service has a `release` command, even if the operator skips it. */
   readonly hasRelease: boolean
   /** The hosts of the service, in the order of their restarts. */
   readonly hosts: readonly string[]
-  /** The hosts whose service has `scale`. Each of them notes the deploy's `number`. */
+  /** The hosts on which the service has `scale`. Each of them records the deploy's `number`. */
   readonly scaledHosts: readonly string[]
   /** The number of this deploy. It is above the numbers of all earlier deploys. */
   readonly number: number
-  /** The time for which the answers of the first new replica are compared with those of the others. */
+  /** How long the canary is watched. In this time its error rate is compared with the other replicas. */
   readonly watchMs: number
-  /** The size of a group. */
+  /** The number of hosts that restart at the same time, after the canary. */
   readonly atOnce: number
   readonly lost: readonly LostHost[]
-  /** The failed hosts whose service has `scale`. They need no drain, because their number stays behind. */
+  /**
+   * The failed hosts on which the service has `scale`. They need no drain: when they return, their old
+   * deploy number marks them as outdated.
+   */
   readonly lostScaled: readonly string[]
   /** The pools of the service, usually one. */
   readonly pools: readonly string[]
@@ -51,9 +56,9 @@ interface ObservedRing {
 const WATCH_MS = 10_000
 
 /**
- * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or a
- * plain Serf agent.
- * @throws the error of an agent that does not answer, and has a pool or the service's tag `scale.<name>`
+ * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or
+ * a plain Serf agent.
+ * @throws the error of a host that does not answer, if that host has a pool or the tag `scale.<service>`
  */
 export async function observeRing(
   hosts: DeployHosts,
@@ -120,7 +125,10 @@ export function planDeploy(
   }
 }
 
-/** Tells which host should take a replica from another one, and whether replicas start or stop now. */
+/**
+ * Returns the host that should take over a replica to even out the spread, if any. Also returns whether
+ * replicas are starting or stopping now.
+ */
 export function spreadAmong(
   service: string,
   members: readonly DeployMember[],
@@ -132,7 +140,10 @@ export function spreadAmong(
   )
 }
 
-/** After a failed deploy, returns the host with the newest version. A canary there costs no good replica. */
+/**
+ * After a failed deploy, returns the host with the newest unproved version. The next canary should run
+ * there, so that it replaces no good replica.
+ */
 function lastCanaryHost(
   locals: ReadonlyMap<string, LocalReplicas>,
   complete: number,
@@ -156,7 +167,10 @@ function localReplicasByHost(
   )
 }
 
-/** Ranks a host for the order of a deploy. Hosts that can prove a version come first, because a host that will run no canary must not get an unproved image. */
+/**
+ * Returns a host's rank in the order of a deploy, lowest first. Hosts that can run a canary come first,
+ * so that the other hosts never get an unproved image.
+ */
 function rankOf(local: LocalReplicas | undefined): number {
   if (local === undefined) return 0
   if (local.serving + local.starting === 0) return 2

@@ -1,4 +1,4 @@
-/** Tells the balancers how far a deploy is. People see it there, and can stop it. */
+/** Reports the progress of a deploy to the balancers. There, people can see the deploy and stop it. */
 import { setMaxListeners } from 'node:events'
 import { type Clock, joinNames, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import { skipsRelease } from './client.ts'
@@ -11,17 +11,25 @@ interface ProgressDeps {
   readonly hosts: Pick<DeployHosts, 'ask'>
   readonly log: Log
   readonly clock: Clock
-  /** This agent's own list of deploys. It gets the progress directly, so its history has the deploy, and a stop needs no balancer. */
+  /**
+   * This agent's own list of deploys. It receives the progress directly. So the local event log records
+   * the deploy, and an operator can stop the deploy without a balancer.
+   */
   readonly reported: ReportedDeploys
 }
 
 const REPORT_EVERY_MS = 1_000
-/** The longest wait for balancers. A balancer that misses it is not waited for until it answers again. */
+/**
+ * The longest wait for a balancer's answer. After a timeout, the deploy does not wait for that balancer
+ * until it answers again.
+ */
 const SEND_TIMEOUT_MS = 500
 const NAMES_MAX = 3
 const PROBLEM_CHARACTERS_MAX = 200
 
-/** Reports the progress of one deploy each second. A balancer that is dead or frozen fails nothing. */
+/**
+ * Reports the progress of one deploy each second. A dead or frozen balancer does not fail the deploy.
+ */
 export class ProgressReporter implements Disposable {
   /** The person who has stopped the deploy. */
   stoppedBy: string | undefined
@@ -39,7 +47,10 @@ export class ProgressReporter implements Disposable {
     for (const node of this.#nodes) void this.#repeat(node)
   }
 
-  /** Reports a step, and repeats it until the next one. Afterwards `stoppedBy` is up to date. */
+  /**
+   * Sends the progress now, and repeats it each second until the next call. When the promise resolves,
+   * `stoppedBy` is up to date.
+   */
   async report(progress: DeployProgress): Promise<void> {
     this.#progress = progress
     await Promise.all(

@@ -5,7 +5,10 @@ import type { Clock } from '../../base/tools/index.ts'
 /** How far a deploy has come. */
 export type DeployState = Omit<DeployReport, 'events' | 'count'>
 
-/** The state of the last deploys, for the next agent. Checks the fields without which its start would fail. */
+/**
+ * The schema of the file that keeps the last deploys for the next agent. It checks only the fields that
+ * the agent needs in order to start.
+ */
 export const SavedDeploys = z
   .array(
     z.looseObject({
@@ -19,7 +22,10 @@ export const SavedDeploys = z
   )
   .transform((saved: unknown) => saved as DeployState[])
 
-/** A release can write without end. The newest events are kept. */
+/**
+ * The size limit for the events of one deploy. Above it, the oldest events are dropped. A release
+ * command can write endless output.
+ */
 const EVENT_CHARACTERS_MAX = 512 * 1024
 
 /** The state and the events of one deploy, for the commands that follow it. */
@@ -54,14 +60,20 @@ export class DeployRecord {
     this.#wake()
   }
 
-  /** @param after leaves out so many events. Default: all */
+  /**
+   * Returns the state of the deploy, and its new events.
+   * @param after the number of events that the caller has already seen. Default: all
+   */
   report(after = this.#count): DeployReport {
     const first = Math.max(0, this.#events.length - (this.#count - after))
     const events = this.#events.slice(first).map(({ event }) => event)
     return { ...this.#state, events, count: this.#count }
   }
 
-  /** Resolves at the next change, at the latest after `waitMs`. Does not wait if there is news already. */
+  /**
+   * Waits for the next change, but at most `waitMs`. Returns at once if the deploy has ended, or has
+   * more than `after` events.
+   */
   async waitForNews(after: number, waitMs: number, clock: Clock): Promise<void> {
     if (this.#count > after || this.#state.end !== undefined) return
     await new Promise<void>(resolve => {

@@ -36,7 +36,8 @@ export class Releases {
   }
 
   /**
-   * @param from `files`: with the configuration that `apply` would put in force
+   * Starts a service's `release` command, and returns the id of the run.
+   * @param from which configuration to use: the running one, or the files that `apply` would load
    * @throws NotFoundError; RefusedError if the service has no such command, or if it runs already
    */
   begin(

@@ -19,12 +19,15 @@ interface Deploy {
 
 /** A deploy reports each second. After this time without a report, it counts as over. */
 const SILENCE_MS = 8_000
-/** Deploys that are over count, too: a late report must not begin them again, or lose their stop. */
+/**
+ * The maximum number of remembered deploys, including finished deploys. These are kept so that a late
+ * report cannot start them again, or lose a request to stop.
+ */
 const DEPLOYS_MAX = 32
 
 /**
- * The deploys that report to this agent: its own, and on a balancer those of all hosts. Writes their
- * start and their end into the history.
+ * Tracks the deploys that report to this agent: the agent's own deploys, and on a balancer the deploys
+ * of all hosts. Writes the start and the end of each deploy to the event log.
  */
 export class ReportedDeploys implements Disposable {
   readonly #deps: DeploysDeps
@@ -45,12 +48,16 @@ export class ReportedDeploys implements Disposable {
     return this.#running().some(({ progress }) => progress.service === service)
   }
 
-  /** Reports that `jobs` has changed. @returns a function that ends the reports */
+  /** Calls the listener when `jobs` changes. @returns a function that removes the listener */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
-  /** @returns who has stopped the deploy. @throws RefusedError if too many deploys run */
+  /**
+   * Receives a progress report of a deploy.
+   * @returns the user who has stopped the deploy, if any
+   * @throws RefusedError if too many deploys run
+   */
   report(next: DeployProgress): Pick<DeployProgress, 'stoppedBy'> {
     const deploy = this.#deploys.get(next.id) ?? this.#add(next)
     if (deploy.progress.end !== undefined) return {}
@@ -65,7 +72,10 @@ export class ReportedDeploys implements Disposable {
     return { stoppedBy: deploy.progress.stoppedBy }
   }
 
-  /** Lets the current hosts finish, and no other host begin. @throws NotFoundError */
+  /**
+   * Stops a service's deploy. Hosts that are restarting finish, but no further host begins.
+   * @throws NotFoundError
+   */
   stop(service: string, user = 'operator'): void {
     const running = this.#running().filter(({ progress }) => progress.service === service)
     if (running.length === 0) throw new NotFoundError(`no deploy of ${service} runs`)
@@ -73,7 +83,9 @@ export class ReportedDeploys implements Disposable {
     this.#changes.notify()
   }
 
-  /** Writes how far a deploy came. Without an `end`, it has only fallen silent. */
+  /**
+   * Writes the outcome of a deploy to the event log. A missing `end` means that it stopped reporting.
+   */
   recordEnd(progress: DeployProgress): void {
     this.#recordDeploy(progress, outcomeOf(progress))
   }

@@ -21,7 +21,7 @@ interface RolloutDeps {
   readonly course: DrainCourse | undefined
 }
 
-/** Tells how far the replacement of a service is. Does not change anything. */
+/** Returns the progress of replacing a service's old instances on this host. Changes nothing. */
 export async function rolloutOf(name: string, deps: RolloutDeps): Promise<RolloutReport> {
   const successor = deps.instances.find(({ difference }) => difference === undefined)
   const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {

@@ -27,9 +27,15 @@ interface RunDeps {
   readonly noteComplete: () => Promise<void>
   /** Plans the same deploy for the ring as it is now. */
   readonly planAgain: () => Promise<DeployPlan>
-  /** Ctrl-C: stops a release. Replacements that have begun finish by themselves, and no other begins. */
+  /**
+   * Aborted by Ctrl-C. It stops a running release command. Restarts that have begun still finish, but no
+   * new restart begins.
+   */
   readonly interrupt: AbortSignal
-  /** Like `interrupt`, but a release runs on, and nothing is waited for. */
+  /**
+   * Aborted when the agent stops. Unlike with `interrupt`, a release command keeps running, and the
+   * deploy waits for nothing.
+   */
   readonly agentStop: AbortSignal
 }
 
@@ -38,9 +44,11 @@ const SPREAD_POLL_MS = 200
 const CANARY_ONLY = 'the deploy was stopped, so at most one replica has the new version'
 
 /**
- * Carries out the plan of one deploy. It begins with one replica, the canary. If that does not get ready, crashes
- * soon after, or answers many more errors than the others, all others keep their version. With `scale`, a host that is lost
- * does not end the deploy: others replace its replicas, and it is outdated when it comes back.
+ * Carries out the plan of one deploy. It begins with one replica, the canary. The other replicas keep
+ * their version if the canary does not get ready, crashes soon, or answers many more errors than they
+ * do.
+ * With `scale`, a lost host does not end the deploy. Other hosts replace its replicas, and the lost host
+ * is outdated when it returns.
  */
 export class DeployRun {
   readonly #deps: RunDeps
@@ -48,13 +56,13 @@ export class DeployRun {
   readonly #signal: AbortSignal
   readonly #number: number
   #plan: DeployPlan
-  /** The hosts with `scale` that were lost during their turn. They get no second one. */
+  /** The hosts with `scale` that were lost during their restart. The deploy does not try them again. */
   readonly #dropped: string[] = []
-  /** The hosts that have missed a step. The log names each of them once. */
+  /** The hosts that `#tell` could not reach. The set ensures that each host is logged only once. */
   readonly #untold = new Set<string>()
-  /** The canary has passed its watch. */
+  /** True once the canary has run without faults for the whole watch time. */
   #isProved = false
-  /** False after a move has not ended in time. Then the deploy waits for no other one. */
+  /** True while the deploy moves replicas to even out the hosts. False after a move has timed out. */
   #evensOut = true
 
   constructor(plan: DeployPlan, deps: RunDeps) {
@@ -119,8 +127,9 @@ export class DeployRun {
   }
 
   /**
-   * Starts new replicas on the hosts that have too few, so that other hosts drain their old ones. A host that has
-   * too few, and not the new version, gets the next turn.
+   * Evens out the replicas between hosts. An updated host with too few replicas starts another replica,
+   * so that another host drains an old one. If the host with too few is not updated yet, it is deployed
+   * next.
    */
   async #evenOut(): Promise<void> {
     const { clock, record, reporter } = this.#deps
@@ -139,7 +148,7 @@ export class DeployRun {
     }
   }
 
-  /** Tells the balancers which hosts are next. Their answer tells whether somebody has stopped the deploy. */
+  /** Reports the next hosts to the balancers. Returns false if the deploy was stopped or interrupted. */
   async #mayGoOn(group: readonly string[]): Promise<boolean> {
     const { record, reporter } = this.#deps
     await reporter.report(progressOf(record.state, group))
@@ -201,7 +210,10 @@ export class DeployRun {
     record.add({ code: 'host-lost', node })
   }
 
-  /** Asks a host to restart the service. A host with `scale` is asked until it answers or is lost. It restarts only once for each number and part. */
+  /**
+   * Asks a host to restart the service. For a host with `scale`, the request is retried until the host
+   * answers or is lost. Retries are safe: the host restarts only once for each deploy number and `part`.
+   */
   async #restart(
     node: string,
     part: RequestOf<'POST /v1/restart'>['part'],
@@ -246,7 +258,11 @@ export class DeployRun {
     record.update({ unchanged: this.#plan.hosts.filter(node => !begun.includes(node)) })
   }
 
-  /** @returns the hosts that have missed the deploy */
+  /**
+   * Keeps the hosts that have missed a successful deploy out of traffic: marks them as outdated, or
+   * drains them.
+   * @returns the hosts that have missed the deploy
+   */
   async #keepOldVersionsOut(end: DeployEnd): Promise<MissedHost[]> {
     const { lost, lostScaled, scaledHosts } = this.#plan
     const begun = this.#deps.record.state.hosts.map(({ node }) => node)
@@ -260,7 +276,10 @@ export class DeployRun {
     return missed
   }
 
-  /** @returns true if the hosts that have not taken part are outdated from now on */
+  /**
+   * Records that the deploy is complete, on the given hosts and in the shared state.
+   * @returns true if the hosts that have not taken part are outdated from now on
+   */
   async #complete(hosts: readonly string[]): Promise<boolean> {
     if (hosts.length === 0) return false
     await this.#tell(hosts, 'complete')
@@ -270,7 +289,11 @@ export class DeployRun {
     )
   }
 
-  /** Tells hosts a step of the deploy. For `begun`, one host is enough, because its tag tells the ring. @returns true if a host has answered */
+  /**
+   * Notifies hosts of a step of the deploy. For `begun`, it is enough to reach one host, because that
+   * host's tag informs the ring.
+   * @returns true if at least one host has answered
+   */
   async #tell(
     hosts: readonly string[],
     step: RequestOf<'POST /v1/deploy-step'>['step'],
@@ -294,7 +317,10 @@ export class DeployRun {
     return answers.size > 0
   }
 
-  /** Drains a host that has missed the deploy. When it comes back with its old version, it gets no requests. */
+  /**
+   * Drains a host that has missed the deploy. When it comes back with its old version, it gets no
+   * requests.
+   */
   async #keepOut({ node, pool, isServing }: LostHost, end: DeployEnd): Promise<MissedHost> {
     if (isServing || end !== 'done') return { node, isDrained: false }
     const { hosts, record } = this.#deps
@@ -336,7 +362,9 @@ export class DeployRun {
   }
 }
 
-/** True if the host can prove the new version. It cannot if it is drained, or runs no replica. */
+/**
+ * True if the host's canary can test the new version. False if the host is drained, or runs no replica.
+ */
 function canProve({ why }: RolloutOutcome): boolean {
   return why.code !== 'rollout-drained' && why.code !== 'rollout-no-replica'
 }

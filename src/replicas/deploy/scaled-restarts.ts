@@ -27,8 +27,9 @@ interface Renewal {
 }
 
 /**
- * Gives this host the new version of services with `scale`. The supervisor replaces the replicas that run. But
- * a host may have none, and may start one at any time. So it gets the image, too, and then notes its version.
+ * Updates the services with `scale` on this host to a new version. The supervisor replaces the running
+ * replicas. But a host without replicas may start one at any time. So this class also pulls the image,
+ * and then records the host's version.
  */
 export class ScaledRestarts {
   readonly #deps: RestartsDeps
@@ -39,20 +40,30 @@ export class ScaledRestarts {
     this.#deps = deps
   }
 
-  /** Call it with the restart of the replicas. @param deploy undefined: an operator restarts only this host */
+  /**
+   * Pulls the image and records the new version. Call it whenever the service's replicas are restarted.
+   * @param deploy the deploy's number. Undefined if an operator restarts only this host
+   */
   restart(template: ServiceSpec, deploy: number | undefined): void {
     const { scheduler } = this.#deps
     if (deploy === undefined) scheduler.setDeploying(template.name, false)
     void this.#renew(template, deploy ?? scheduler.presentDeploy(template.name))
   }
 
-  /** Gets the image, and then lets `start` start the canary. Its signal is aborted by the next restart. */
+  /**
+   * Pulls the image, then calls `start` to start the canary. The next restart aborts the signal that
+   * `start` receives.
+   */
   tryVersion(template: ServiceSpec, deploy: number | undefined, start: StartCanary): void {
     this.#deps.scheduler.setDeploying(template.name, true)
     void this.#renew(template, deploy, start)
   }
 
-  /** Call it before the supervisor gets new settings. @param changed the names of the new and changed services */
+  /**
+   * Pulls the images of new and changed services, and forgets removed services. Call it before the
+   * supervisor gets the new settings.
+   * @param changed the names of the new and changed services
+   */
   configure(next: readonly ServiceSpec[], changed: readonly string[]): void {
     const templates = next.filter(({ scale }) => scale !== undefined)
     for (const [service, { replaced }] of this.#renewals) {
@@ -63,7 +74,10 @@ export class ScaledRestarts {
     for (const template of templates) if (changed.includes(template.name)) void this.#renew(template)
   }
 
-  /** Returns undefined if the replicas tell how far the rollout is. */
+  /**
+   * Returns the progress of a service's rollout on this host. Undefined if the caller must derive the
+   * progress from the replicas, with `rolloutOf`.
+   */
   rollout(service: string): RolloutReport | undefined {
     const { supervisor, scheduler } = this.#deps
     const { state = 'done', problem } = this.#renewals.get(service) ?? {}
@@ -86,7 +100,10 @@ export class ScaledRestarts {
       : report('done', { code: 'rollout-no-replica' })
   }
 
-  /** @param deploy the number to note when the host has no old replica in traffic. Undefined: none */
+  /**
+   * Pulls the image, starts the canary if there is one, and waits until no old replica is in traffic.
+   * @param deploy the deploy number to record afterwards. Undefined: none is recorded
+   */
   async #renew(template: ServiceSpec, deploy?: number, startCanary?: StartCanary): Promise<void> {
     const { supervisor, scheduler } = this.#deps
     const { name, image, pull_policy } = template

@@ -9,7 +9,10 @@ export type Rollout =
   | Extract<DrainAlert, { readonly code: 'budget-waits' }>
   /** The outdated instance still runs, and waits for another service of this host. */
   | { readonly code: 'rollout-waits' | 'rollout-stopping' }
-  /** The outdated instance has open requests. `long-requests`: it takes new ones, because it is the last server. */
+  /**
+   * The outdated instance has open requests. With `rollout-long-requests`, it also accepts new requests,
+   * because it is the last server of its pool.
+   */
   | {
       readonly code: 'rollout-draining' | 'rollout-long-requests'
       readonly open: number
@@ -17,19 +20,23 @@ export type Rollout =
     }
   /** The outdated instance still runs, because the image of the next one cannot be pulled. */
   | { readonly code: 'rollout-no-image'; readonly problem: string }
-  /** The service has `scale`. `no-replica`: this host runs none, and need not. `placing`: the ring has too few. */
+  /**
+   * Only for a service with `scale`. `rollout-no-replica`: this host runs no replica, and needs none.
+   * `rollout-placing`: the ring has too few replicas, and this host may start one.
+   */
   | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
   /** The new settings are in force, but the host has missed a deploy. */
   | { readonly code: 'rollout-outdated'; readonly service: string }
   /** This host gets the image for the replicas that it may start later. */
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
-  /** An operator has drained the server before. */
+  /** These balancers have ejected the new instance, because it hangs or answers with errors. */
   | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
   /** The first new replica of a deploy was stopped before it was proved. */
   | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
+  /** The new instance is ready, but gets no requests, because an operator has drained the server. */
   | { readonly code: 'rollout-drained'; readonly member: string }
-  /** The pool is undefined if nothing sends requests to the service. */
+  /** The new instance is ready. `pool` is undefined if no balancer sends requests to the service. */
   | {
       readonly code: 'rollout-done'
       readonly pool?: string

@@ -25,7 +25,9 @@ interface Deploys {
   readonly stop: () => Promise<void>
 }
 
-/** Lets this agent run deploys and releases, and hear of the deploys of others. */
+/**
+ * Sets up this agent to run deploys and releases, and to receive the progress of other hosts' deploys.
+ */
 export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
   const reported = scope.use(new ReportedDeploys(deps))
   const releases = new Releases(deps)

@@ -5,17 +5,23 @@ interface TrialDeps {
   readonly clock: Clock
   /** @throws NotFoundError */
   readonly rolloutOf: (service: string) => Promise<RolloutReport>
-  /** True while an instance with other settings is left. */
+  /** True while an instance with the old settings still exists. */
   readonly hasOutdated: () => boolean
   /** Puts the previous configuration in force again. Never rejects. */
   readonly undo: (reason: string) => Promise<void>
 }
 
 const POLL_MS = 500
-/** The stages in which the new instances work, and the rollout waits only for balancers or other hosts, perhaps for ever. */
+/**
+ * The rollout stages in which the new instances already work. The rollout then waits only for balancers
+ * or other hosts, possibly for ever.
+ */
 const WAITS_FOR_OTHERS = ['rollout-entering', 'rollout-placing']
 
-/** Watches a change that replaces working services. If a new instance fails, the whole change is undone. */
+/**
+ * Watches a configuration change that replaces working services. If a new instance fails, the whole
+ * change is rolled back.
+ */
 export class Trial {
   /** The new and the changed services. */
   readonly services: readonly string[]
@@ -38,7 +44,10 @@ export class Trial {
     this.#isRunning = false
   }
 
-  /** Returns the progress of a service. It shows a failure only after the undo, and keeps showing it although the old version works. */
+  /**
+   * Returns the progress of a service's rollout. A failure is reported only after the rollback has
+   * finished. Later calls still report that failure, although the old version works again.
+   */
   async rollout(service: string): Promise<RolloutReport> {
     const report = await (this.#failure ?? this.#deps.rolloutOf(service))
     if (this.#isRunning && hasFailed(report)) this.#failure = this.#undo(report)
@@ -70,7 +79,10 @@ export class Trial {
   }
 }
 
-/** True if the rollout has failed by this host's configuration. A pool that no balancer has yet is no such failure. */
+/**
+ * True if the rollout has failed because of this host's configuration. A pool that is still missing on
+ * the balancers does not count.
+ */
 function hasFailed({ state, why }: RolloutReport): boolean {
   return state === 'failed' && why.code !== 'rollout-no-pool'
 }

@@ -3,18 +3,27 @@ import { sleep } from '../../base/tools/index.ts'
 import { type DeployTarget, waitForRollout } from './client.ts'
 
 const POLL_MS = 1_000
-/** A new version is bad if at least this many requests fail, and this share of them. */
+/**
+ * A new version is bad only if at least `ERRORS_MIN` requests and `ERROR_SHARE_MIN` of all requests
+ * fail.
+ */
 const ERRORS_MIN = 5
 const ERROR_SHARE_MIN = 0.05
-/** A new version must fail this many times as often as the other servers. Errors that they have as well are not its fault. */
+/**
+ * A new version is bad only if its error rate is at least this many times the rate of the other servers.
+ * Errors that all servers have are not the version's fault.
+ */
 const TIMES_OTHERS = 3
-/** With little traffic, a version that fails most of its few requests is watched for this much longer. */
+/**
+ * The extra watch time for a version that fails most requests, but has had too few requests to judge.
+ */
 const DOUBT_MS = 60_000
 const REPLACED =
   'the new instance was replaced during the watch, for example because of errors or a hang. To see why: muster history'
 
 /**
- * Watches a new version: it must not crash, be ejected or replaced, or answer many more errors than the other servers.
+ * Watches a new version. It must not crash, be ejected or replaced, or answer many more errors than the
+ * other servers.
  * @param before the outcome of its restart
  * @param signal ends the watch early
  * @returns the last outcome, and a sentence if the version is bad although it runs

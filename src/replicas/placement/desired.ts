@@ -11,8 +11,12 @@ interface DesiredSources {
 }
 
 /**
- * Returns how many replicas of a service the ring should have: the override, else the most that a balancer
- * wants, else the last number. The highest `min` and the highest `max` of the hosts limit the latter two.
+ * Returns how many replicas of a service the ring should have. The first source that exists decides:
+ * - the override from `muster scale`,
+ * - the highest number that a balancer wants,
+ * - the last number that the hosts have announced.
+ * Except for the override, the result stays between the highest `min` and the highest `max` of the
+ * hosts.
  */
 export function desiredReplicas({ override, locals, balancers }: DesiredSources): number {
   if (override !== undefined) return Math.min(override, REPLICAS_MAX)

@@ -1,4 +1,7 @@
-/** The orders that all hosts compute alike: who starts a replica, and whose replica goes. A change here is a change of protocol. */
+/**
+ * Ranks the hosts, to decide which host starts a replica and which host drains one. All hosts must
+ * compute the same ranking, so a change here is a change of protocol.
+ */
 import { sumOf } from '../../base/tools/index.ts'
 import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
@@ -6,11 +9,14 @@ import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 export interface PlacementHost {
   readonly name: string
   readonly local: LocalReplicas
-  /** The host's replicas of all other services. */
+  /** The number of serving replicas of all other services on this host. */
   readonly otherLoad: number
 }
 
-/** Returns a member as a host of a service. Undefined if it does not have the service. */
+/**
+ * Converts a member to a `PlacementHost` of a service. Undefined if the member does not have the
+ * service.
+ */
 export function hostOf(
   service: string,
   { name, locals }: Pick<Peer, 'name' | 'locals'>,
@@ -25,7 +31,10 @@ export function hostOf(
   )
 }
 
-/** Returns 0 for a host whose replicas stay, 1 for an outdated host, and 2 for a drained one. */
+/**
+ * Returns how urgently a host should give up its replicas: 0 for a normal host, 1 for an outdated host,
+ * and 2 for a drained host.
+ */
 export function leaveRankOf({ isDrained, isOutdated }: LocalReplicas): number {
   return isDrained ? 2 : Number(isOutdated)
 }
@@ -38,8 +47,10 @@ export function total(
 }
 
 /**
- * Deals out starts, and returns how many each host gets. The order: stable hosts, fewest replicas of the
- * service, fewest other replicas, rendezvous hash. A host that runs out of capacity says so, and the rest is dealt again.
+ * Distributes `count` starts, and returns how many each host gets. Hosts are preferred in this order:
+ * stable hosts, fewest replicas of the service, fewest other replicas, rendezvous hash.
+ * Capacity is not checked here. A host that runs out of capacity announces that, and the remaining
+ * starts are distributed again.
  */
 export function dealStarts(
   service: string,
@@ -58,9 +69,10 @@ export function dealStarts(
 }
 
 /**
- * Deals out drains, and returns how many each host gets. The order: drained, outdated and unstable hosts, most
- * replicas of the service, most other replicas, rendezvous hash. But an unstable host keeps one replica, if
- * only one other host would have any.
+ * Distributes `count` drains, and returns how many each host gets. Hosts are chosen in this order:
+ * drained, outdated and unstable hosts, most replicas of the service, most other replicas, rendezvous
+ * hash.
+ * One exception: an unstable host keeps one replica if all replicas would otherwise be on a single host.
  */
 export function dealDrains(
   service: string,
@@ -87,7 +99,10 @@ export function dealDrains(
     .set(crowded.name, (dealt.get(crowded.name) ?? 0) + 1)
 }
 
-/** Returns the only host with replicas, if it has several. The loss of that host would leave no server. */
+/**
+ * Returns the host that runs all replicas, if there are at least two replicas. Losing that host would
+ * leave no server.
+ */
 export function hostWithAll(
   hosts: readonly PlacementHost[],
   countOf = (host: PlacementHost) => host.local.serving,
@@ -97,8 +112,9 @@ export function hostWithAll(
 }
 
 /**
- * Returns the host that should start one more replica, so that a host with at least two more can drain one.
- * Nothing moves until exactly `number` replicas serve. An unstable host is better only than no second host.
+ * Returns the host that should start one more replica, to even out the spread. Another host with at
+ * least two more replicas then drains one. Nothing moves unless exactly `desired` replicas serve. An
+ * unstable host is chosen only if a single host runs all replicas.
  */
 export function receiverOfMove(
   service: string,
@@ -120,7 +136,10 @@ export function receiverOfMove(
   return [...dealStarts(service, takers, 1).keys()][0]
 }
 
-/** Tells how the replicas of a service are spread, by the local replicas of all living members. */
+/**
+ * Checks how evenly a service's replicas are spread over the given members. Returns the host that should
+ * take over a replica, if any, and whether replicas are starting or stopping now.
+ */
 export function spreadOf(
   service: string,
   members: readonly Pick<Peer, 'name' | 'locals'>[],
@@ -134,7 +153,10 @@ export function spreadOf(
 }
 
 interface Place {
-  /** The lowest key is first. `level` grows with each one that the host gets. */
+  /**
+   * The sort key: the host with the lowest key is next. `level` grows by 1 for each start or drain that
+   * the host gets.
+   */
   readonly key: [group: number, level: number, load: number, hash: number]
   readonly limit: number
 }
@@ -163,7 +185,10 @@ function isBefore({ key: a }: Place, { key: b }: Place): boolean {
   return (a[0] - b[0] || a[1] - b[1] || a[2] - b[2] || a[3] - b[3]) < 0
 }
 
-/** Hashes a service and a host with FNV-1a. The last steps mix the bits, because names of hosts often differ only in their last letter. */
+/**
+ * Hashes a service and a host with FNV-1a. The last steps mix the bits, because names of hosts often
+ * differ only in their last letter.
+ */
 function hashOf(service: string, host: string): number {
   const text = `${service}/${host}`
   let hash = 0x811c9dc5

@@ -5,7 +5,10 @@ import { Returns } from './returns.ts'
 import { isSameLocalReplicas, type World } from './world.ts'
 import type { Peer } from '../../cluster/tags/local-replicas.ts'
 
-/** A host is silent after this many asks without an answer. A mistake costs only one replica too many. */
+/**
+ * A host counts as silent after this many unanswered queries. The limit can be low, because a false
+ * alarm only starts one extra replica.
+ */
 const TRIES = 2
 const TRY_MS = 150
 /** The pause before a host is asked again, whether it was silent or has answered. */
@@ -14,19 +17,24 @@ const ASK_AGAIN_MS = 1_000
 interface Watched {
   peer: Peer
   heardAtMs: number
-  /** The asks since the last sign of life. Undefined while nobody doubts the host. */
+  /**
+   * The state of the queries since the host's last sign of life. Undefined while the host is not
+   * suspected.
+   */
   probe: { tries: number; nextAtMs: number; isSilent: boolean } | undefined
   isLost: boolean
   readonly returns: Returns
 }
 
-/** Knows which peers are silent, which are lost, and which come and go. */
+/**
+ * Tracks which peers are silent (do not answer), lost (silent, and down on the balancers) or flapping.
+ */
 export class PeerLiveness {
   readonly #watched = new Map<string, Watched>()
   #world: World | undefined
   #balancers: readonly Pick<Peer, 'name' | 'balancer'>[] = []
 
-  /** Takes the news, and asks the hosts that a balancer has found down. */
+  /** Updates the peers from `world`, and begins to probe the hosts that a balancer reports as down. */
   update(world: World, pass: Pass): void {
     this.#world = world
     if (world.services.length === 0) return this.reset()
@@ -41,7 +49,7 @@ export class PeerLiveness {
     for (const watched of this.#watched.values()) this.#judge(watched, world, pass)
   }
 
-  /** Begins to ask a host or a balancer whether it is there. */
+  /** Begins to probe a host or a balancer, unless it has answered within the last `ASK_AGAIN_MS`. */
   doubt(host: string, pass: Pass): void {
     const watched = this.#watched.get(host)
     if (watched === undefined) return
@@ -49,7 +57,7 @@ export class PeerLiveness {
       watched.probe ??= { tries: 0, nextAtMs: pass.nowMs, isSilent: false }
   }
 
-  /** Sends the asks that are due. */
+  /** Adds the probes that are due to the effects of the pass. */
   ask(pass: Pass): void {
     const due: Peer[] = []
     for (const { peer, probe } of this.#watched.values()) {
@@ -73,7 +81,10 @@ export class PeerLiveness {
     Object.assign(watched, { heardAtMs: nowMs, probe: undefined, isLost: false })
   }
 
-  /** Forgets which peers are silent or lost. That knowledge is worthless if this host was the one that was away. */
+  /**
+   * Forgets which peers are silent or lost. If this host was itself asleep or cut off, that data is
+   * wrong.
+   */
   reset(): void {
     this.#watched.clear()
   }
@@ -82,12 +93,15 @@ export class PeerLiveness {
     return this.#watched.get(host)?.probe?.isSilent === true
   }
 
-  /** True if the host was silent and down at once, and has given no sign of life since. */
+  /** True if the host was both silent and down on the balancers, and has given no sign of life since. */
   isLost(host: string): boolean {
     return this.#watched.get(host)?.isLost === true
   }
 
-  /** True if all balancers that can tell have the host's servers down. */
+  /**
+   * True if all balancers report the host's servers as down. Silent balancers and the host itself are
+   * ignored.
+   */
   isDown(host: string): boolean {
     const witnesses = this.#witnesses(host)
     return witnesses.length > 0 && witnesses.every(witness => witness.saysDown)

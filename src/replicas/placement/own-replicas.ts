@@ -2,9 +2,15 @@ import { backoffMs } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
 import type { OwnService, Replica } from './world.ts'
 
-/** The backoff after failed starts. The host is barred from starting replicas for 20, 40, 80 and then 160 s. */
+/**
+ * The backoff after failed starts. The host is barred from starting replicas for 20, 40, 80 and then 160
+ * s.
+ */
 const BAR = { minMs: 20_000, maxMs: 160_000 }
-/** After the bar, the host stays last in line for this long. Else replicas would move back to it at once. */
+/**
+ * The probation after the backoff `BAR` has ended. For this long, the host is the last choice for new
+ * replicas. Otherwise replicas would move back to it at once.
+ */
 const PROBATION_MS = 300_000
 /** A replica that serves for this long shows that starts work again. */
 const PROOF_MS = 10_000
@@ -13,11 +19,16 @@ interface History {
   isServing: boolean
   /** The time at which `isServing` last changed. */
   sinceMs: number
-  /** True after a failure. It stays true through the supervisor's restarts, until the replica has served for `PROOF_MS`. */
+  /**
+   * True after a failure. It stays true through the supervisor's restarts, until the replica has served
+   * for `PROOF_MS`.
+   */
   hasFailed: boolean
 }
 
-/** The names of this host's replicas by their use. In each list, the first to stop comes first. */
+/**
+ * The names of this host's replicas, grouped by state. Each list is in the order in which to stop them.
+ */
 export interface SortedReplicas {
   readonly serving: readonly string[]
   readonly starting: readonly string[]
@@ -84,7 +95,10 @@ export class OwnReplicas {
     return history
   }
 
-  /** Starts that fail during one bar are one failure. */
+  /**
+   * Bars this host from starting replicas, for longer each time. A failure during a bar does not extend
+   * it.
+   */
   #barHost(nowMs: number): void {
     const bar = this.#bar
     if (bar !== undefined && nowMs < bar.fromMs + bar.forMs) return

@@ -12,7 +12,7 @@ export class Pass {
     this.#nextId = nextId
   }
 
-  /** True if the time has come. If it has not, the next pass is due by then. */
+  /** True if the time `atMs` has come. Otherwise returns false, and schedules a pass for that time. */
   hasReached(atMs: number): boolean {
     if (atMs > this.nowMs) this.wakeAt(atMs)
     return atMs <= this.nowMs

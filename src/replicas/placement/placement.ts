@@ -10,12 +10,17 @@ import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 /** After a boot or a sleep, the host listens for this long before it decides. */
 const SETTLE_MS = 3_000
 const SETTLE_WITHOUT_CONTACT_MS = 12_000
-/** The time for which a new agent believes the saved number of hosts. It needs that number, because gossip tells it nothing about failed members. */
+/**
+ * For this long after its start, an agent trusts the saved number of hosts. The agent needs that number,
+ * because gossip does not tell a new agent about failed members.
+ */
 const SAVED_HOSTS_MS = 600_000
 
 export interface PlacementDecision {
   readonly effects: PlacementEffect[]
-  /** The local replicas to announce, by the name of the service. Announce them before any ask is sent. */
+  /**
+   * The local replicas to announce, by the name of the service. Announce them before any ask is sent.
+   */
   readonly locals: Map<string, LocalReplicas>
   /** The time at which `decide` must be called again, even without any news. */
   readonly nextAtMs: number | undefined
@@ -42,7 +47,10 @@ export class Placement {
     for (const msAgo of returnsMsAgo) this.#returns.add(nowMs - msAgo)
   }
 
-  /** Decides which replicas start or stop. Call it on any news, after `answered`, at `nextAtMs`, and again after carrying out a start or stop. */
+  /**
+   * Decides which replicas start or stop. Call it on any news, after `answered`, at `nextAtMs`, and
+   * again after carrying out a start or stop.
+   */
   decide(world: World, nowMs: number): PlacementDecision {
     const pass = new Pass(nowMs, () => ++this.#lastAskId)
     const isSettling = this.#isSettling(world, pass)
@@ -65,21 +73,24 @@ export class Placement {
     return { effects: pass.effects, locals, nextAtMs: pass.nextAtMs }
   }
 
-  /** Takes a host's answer to the ask with this id. */
+  /** Receives a host's answer to the `ask` effect with this id. */
   answered(id: number, host: string, local: LocalReplicas, nowMs: number): void {
     this.#liveness.heard(host, nowMs)
     for (const service of this.#services.values()) service.answered(id, host, local)
   }
 
   /**
-   * Lets the next decision start a replica if this host has too few, without a wait and against all vetoes.
-   * A deploy does this, because it replaces the other host's replica anyway.
+   * Allows the next decision to move a replica to this host, if this host has too few. That decision
+   * ignores the usual wait and all vetoes. A deploy uses this, because it replaces the other host's
+   * replica anyway.
    */
   allowMove(service: string): void {
     this.#services.get(service)?.allowMove()
   }
 
-  /** Tells that this agent was suspended, or was held for failed. All that it knows may be old. */
+  /**
+   * Call it after this agent was suspended or cut off from the ring. Drops the state that may be stale.
+   */
   wasAway(nowMs: number): void {
     this.#returns.add(nowMs)
     this.#wokeAtMs = nowMs
@@ -123,8 +134,9 @@ export class Placement {
   }
 
   /**
-   * Returns how many replicas a host may start if it has lost most other hosts. Probably this host is the one
-   * that is cut off, so it carries at most twice its usual load. Services without any replica go first.
+   * Returns how many replicas this host may start. There is a limit only if it has lost most other
+   * hosts. Then this host is probably the one that is cut off, so it runs at most twice its usual load.
+   * Services without any replica have priority.
    */
   #startsMax(own: OwnService, { world, pass }: Situation): number {
     const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1
@@ -150,7 +162,10 @@ export class Placement {
   }
 }
 
-/** True if a balancer needs this host's replicas: it reaches this host, and not the missing ones. */
+/**
+ * True if a balancer is on this host's side of a network split. That balancer cannot reach the missing
+ * hosts, so it needs this host's replicas.
+ */
 function areVisitorsHere({ pool }: OwnService, { peers, balancer }: World): boolean {
   if (pool === undefined) return false
   return peers.some(peer =>

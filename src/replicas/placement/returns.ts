@@ -1,12 +1,17 @@
 import type { Pass } from './pass.ts'
 
-/** A host is unstable after more than two returns in two minutes. */
+/** A host is unstable if it has come back more than twice in two minutes. */
 const RETURNS_MAX = 2
 const WINDOW_MS = 120_000
-/** Returns within this time count as one, because one return often shows in several ways: by the clock, by gossip, by an answer. */
+/**
+ * Two returns of a host within this time count as one. The same return is often detected several times:
+ * by the clock, by gossip, and by an answer.
+ */
 const SAME_RETURN_MS = 3_000
 
-/** The last times at which a host has come back: after a boot, a sleep, or being held for failed. */
+/**
+ * Records the last times at which a host came back: after a boot, a sleep, or being marked as failed.
+ */
 export class Returns {
   #timesMs: number[] = []
 

@@ -2,7 +2,7 @@ import { REPLICAS_MAX } from '../../base/tools/index.ts'
 
 /** The few things that placement keeps on disk. It learns all else again. */
 export interface SavedPlacement {
-  /** The ages of this agent's recent boots and wake-ups. */
+  /** How long ago each recent boot or wake-up of this agent was. */
   readonly returnsMsAgo: readonly number[]
   readonly services: readonly SavedServicePlacement[]
 }
@@ -19,8 +19,8 @@ const ENTRIES_MAX = 1_000
 const HOSTS_MAX = 100_000
 
 /**
- * Checks what was read from disk.
- * @param elapsedMs the time since it was written
+ * Validates the saved placement that was read from disk.
+ * @param elapsedMs the time since the file was written
  * @returns undefined if `json` is not a `SavedPlacement`
  */
 export function readSavedPlacement(json: unknown, elapsedMs: number): SavedPlacement | undefined {

@@ -15,16 +15,24 @@ import {
   type LocalReplicas,
 } from '../../cluster/tags/local-replicas.ts'
 
-/** A replica moves only after this time without news about its service. */
+/** A replica moves to another host only after its service has had no changes for this long. */
 const CALM_MS = 5_000
-/** The shorter wait before a move if one host has all replicas. It is only as long as a burst of news. */
+/**
+ * Replaces `CALM_MS` if one host runs all replicas. It is just long enough for a burst of gossip to end.
+ */
 const URGENT_CALM_MS = 300
-/** The time for which capacity for just one replica must last before the host announces it again. Free memory changes all the time. */
+/**
+ * The wait before a host that was out of memory announces capacity again, if just one more replica fits.
+ * Free memory changes all the time, so the announcement would flap.
+ */
 const MEMORY_CALM_MS = 30_000
-/** The grace period after which other hosts stop counting a host's slow starts. Usually that host has stopped counting them itself, but it may hang. */
+/**
+ * The extra time after `startMsMax` before other hosts stop counting a host's starting replicas. Usually
+ * that host reports the failed start itself, but it may hang.
+ */
 const START_GRACE_MS = 10_000
 
-/** The things that hold for all services of this host in one pass. */
+/** The inputs that all services of this host share in one pass. */
 export interface Situation {
   readonly world: World
   readonly pass: Pass
@@ -62,7 +70,7 @@ export class ServicePlacement {
     this.#isMoveAllowed = true
   }
 
-  /** Finds the desired replicas. */
+  /** Recomputes `desired`, the number of replicas that the ring should run. */
   updateNumber(own: OwnService, { world, isSettling }: Situation): void {
     const living = world.peers.filter(peer => peer.status === 'alive')
     const last = this.#desired ?? own.replicas.filter(replica => replica.state !== 'stopping').length
@@ -77,8 +85,10 @@ export class ServicePlacement {
   }
 
   /**
-   * Adds the starts, stops and asks that are due to the pass, and returns the local replicas to announce.
-   * @param startsMax the limit for a host that has lost most other hosts
+   * Adds the due starts, stops and asks to the effects of the pass. Returns the local replicas to
+   * announce.
+   * @param startsMax the maximum number of starts. It is finite only if this host has lost most other
+   * hosts
    */
   decide(own: OwnService, situation: Situation, startsMax: number): LocalReplicas {
     const replicas = this.#replicas.sort(own, situation.pass)
@@ -246,9 +256,9 @@ export class ServicePlacement {
   }
 
   /**
-   * True if a replica may move now, to even out the hosts.
-   * A worker never moves by itself, because its stop could end a job. A host takes one replica at a time, also of
-   * different services, unless another host has all.
+   * True if a replica may move to this host now, to even out the hosts. A worker never moves
+   * automatically, because stopping it could abort a job. A host receives only one replica at a time,
+   * over all services. That limit does not apply if a single host runs all replicas.
    */
   #mayMove({ hosts, self, pass }: PlacementView, world: World): boolean {
     const isVetoed = hosts.some(
@@ -263,7 +273,9 @@ export class ServicePlacement {
   }
 }
 
-/** Returns the places that this host's starting and failed replicas could still fill. */
+/**
+ * Returns how many replicas the ring still lacks, apart from this host's starting and failed replicas.
+ */
 function openPlaces({ hosts, self, desired }: PlacementView): number {
   const rank = leaveRankOf(self.local)
   const better = hosts.filter(host => leaveRankOf(host.local) < rank)
@@ -272,9 +284,9 @@ function openPlaces({ hosts, self, desired }: PlacementView): number {
 }
 
 /**
- * Returns how many failed replicas this host stops.
- * A failed replica stays until its replacement serves, because the supervisor keeps trying, and it may serve between
- * its crashes. If the replacement has failed, too, both give way to the next start. So failed replicas do not pile up.
+ * Returns how many failed replicas this host stops. A failed replica normally stays until its
+ * replacement serves: the supervisor keeps restarting it, and it may serve between crashes. If the
+ * replacement fails too, both are stopped for the next start. So failed replicas do not pile up.
  */
 function failedToStop(view: PlacementView): number {
   const { hosts, self } = view

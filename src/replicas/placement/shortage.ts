@@ -3,9 +3,15 @@ import { dealStarts, type PlacementHost, leaveRankOf, total } from './line.ts'
 import type { ReplicaCause } from './world.ts'
 import type { PlacementView } from './view.ts'
 
-/** The delay before missing replicas start. News come in bursts, and after this time all hosts see the same, and decide alike. */
+/**
+ * The delay before missing replicas start. Gossip arrives in bursts. After this delay, all hosts see the
+ * same state and reach the same decision.
+ */
 const START_DELAY_MS = 300
-/** A host that should start a replica, and does not, is asked after this time whether it is there. Later it is passed over. */
+/**
+ * If a host should start a replica but does not, it is probed after `ASK_AFTER_MS`. It is skipped after
+ * `PASS_OVER_AFTER_MS`.
+ */
 const ASK_AFTER_MS = 200
 const PASS_OVER_AFTER_MS = 10_000
 
@@ -13,11 +19,14 @@ const PASS_OVER_AFTER_MS = 10_000
 export class Shortage {
   #sinceMs: number | undefined
   #lostHost: string | undefined
-  /** The other hosts that should start a replica: since when, and how many replicas they had then. */
+  /**
+   * The other hosts that should start a replica. Each entry holds when the wait for that host began, and
+   * the host's replica count at that time.
+   */
   #expectedHosts = new Map<string, { sinceMs: number; replicas: number }>()
   readonly #passedOver = new Set<string>()
 
-  /** Takes note of a host that has gone with its replicas. */
+  /** Records that a host with serving replicas has disappeared. */
   lose(host: string): void {
     this.#lostHost = host
   }
@@ -74,7 +83,10 @@ export class Shortage {
   }
 }
 
-/** Deals the missing replicas to the hosts with capacity, else to barred hosts, else to outdated ones. */
+/**
+ * Distributes the missing replicas over the hosts with capacity. If there are none, uses the hosts whose
+ * starts have failed lately. Outdated hosts are the last choice.
+ */
 function deal(
   { service, hosts, desired }: PlacementView,
   isInLine: (host: PlacementHost) => boolean,

@@ -1,23 +1,29 @@
 /**
- * Decides when a serving replica may be drained. Gossip can be late, so two hosts could each count on the
- * other's replica. Therefore a host first marks its replicas, and then asks the others what they run now. It
- * counts on no marked replica. Of two hosts that do this at once, at least one sees the other's mark.
+ * Decides when a serving replica may be drained. Gossip can be late, so two hosts could each drain a
+ * replica while relying on the other host's replica. To prevent this, a host first marks the replicas
+ * that it wants to drain. Then it asks the other hosts what they run now, and ignores their marked
+ * replicas. If two hosts do this at once, at least one of them sees the other's mark.
  */
 import { sumOf } from '../../base/tools/index.ts'
 import { dealDrains, type PlacementHost, leaveRankOf, total } from './line.ts'
 import type { PlacementView } from './view.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 
-/** A surplus must last this long. Meanwhile the balancers put the new replicas into traffic. */
+/**
+ * A surplus must last this long before replicas are marked for a drain. Meanwhile the balancers put the
+ * new replicas into traffic.
+ */
 const MARK_DELAY_MS = 1_000
 const ASK_AGAIN_MS = 500
-/** After this many asks, which take 10 s, the announcement of a silent host counts as its answer. */
+/**
+ * After this many unanswered queries, which take 10 s, a host's last announcement is used as its answer.
+ */
 const ASKS_MAX = 20
 /** The longer pause between asks after `ASKS_MAX`, while the drain is still blocked. */
 const ASK_AGAIN_LATE_MS = 2_000
 
 interface Round {
-  /** The ids of the last asks. All were sent after the mark. */
+  /** The ids of the latest queries. All of them were sent after the replicas were marked. */
   ids: number[]
   asks: number
   nextAskAtMs: number
@@ -26,7 +32,7 @@ interface Round {
 
 /** Follows one service while it has too many replicas. */
 export class Surplus {
-  /** The replicas that this host should drain, and since when it has been so many. */
+  /** How many replicas this host should drain, and when that count last rose. */
   #due = { count: 0, sinceMs: 0 }
   #round: Round | undefined
 
@@ -60,7 +66,10 @@ export class Surplus {
   }
 }
 
-/** Returns the replicas that are certain, less the highest number that any host believes in. */
+/**
+ * Returns the confirmed surplus: the replicas that certainly serve, minus the highest desired count of
+ * any host.
+ */
 function confirmedSurplus(
   { hosts, self, desired, liveness, pass }: PlacementView,
   round: Round,
@@ -84,7 +93,10 @@ function confirmedSurplus(
   return self.local.serving + certain - agreed
 }
 
-/** Asks only the hosts that hold up the drain. If all were asked for each lost packet, 50 would never all answer. */
+/**
+ * Repeats the query when it is due, but only to the hosts that block the drain. If each lost packet
+ * caused a new query to all hosts, a round with 50 hosts would never complete.
+ */
 function askAgain({ service, hosts, self, desired, pass }: PlacementView, round: Round): void {
   if (!pass.hasReached(round.nextAskAtMs)) return
   const holdsUp = ({ name, local }: PlacementHost) => {

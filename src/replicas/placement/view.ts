@@ -8,7 +8,9 @@ export interface PlacementView {
   /** How many replicas should run. */
   readonly desired: number
   readonly self: PlacementHost
-  /** The living hosts that are not lost, with `self`. */
+  /**
+   * The alive hosts of the service, including `self`, but without those that `liveness` reports as lost.
+   */
   readonly hosts: readonly PlacementHost[]
   readonly liveness: PeerLiveness
   readonly pass: Pass

@@ -11,8 +11,10 @@ export interface Replica {
   /** The replica's name on its host, such as `web` or `web.2`. */
   readonly name: string
   /**
-   * `restarting`: the replica has crashed or could not start, and the supervisor tries again.
-   * `failed`: that has happened again and again. `stopping`: it is being drained or stopped.
+   * The state of the replica.
+   * - `restarting`: it has crashed or could not start, and the supervisor tries again.
+   * - `failed`: it has crashed or failed to start repeatedly.
+   * - `stopping`: it is being drained or stopped.
    */
   readonly state: 'starting' | 'serving' | 'restarting' | 'failed' | 'stopping'
 }
@@ -27,11 +29,14 @@ export interface OwnService
   readonly capacity: number
   /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
   readonly took?: number
-  /** A deploy has not proved its version yet, or has failed. A move could put an unproved version in place of a good one. */
+  /**
+   * True while a deploy's new version is not proved, also after a failed deploy. Replicas must not move
+   * then, because a move could replace a good version by an unproved version.
+   */
   readonly isDeploying?: boolean
-  /** The number from `muster scale`. It beats the limits and the traffic. */
+  /** The replica count from `muster scale`. It takes priority over `min`, `max` and the traffic. */
   readonly override: number | undefined
-  /** A start that takes longer is no longer counted on. */
+  /** The time limit for a replica's start. A replica that takes longer counts as failed. */
   readonly startMsMax: number
   readonly replicas: readonly Replica[]
 }
@@ -40,10 +45,13 @@ export interface OwnService
 export interface World {
   readonly self: string
   readonly services: readonly OwnService[]
-  /** Undefined if this host is no balancer. */
+  /** This host's own announcement as a balancer. Undefined if this host is not a balancer. */
   readonly balancer: BalancerAnnouncement | undefined
   readonly peers: readonly Peer[]
-  /** False if this host has no join list and has never known a member. Then it waits for nobody. */
+  /**
+   * True if this host should wait for other members before it decides. False if it has no join list and
+   * has never known a member.
+   */
   readonly expectsPeers: boolean
 }
 
@@ -56,7 +64,10 @@ export type ReplicaCause =
 export type PlacementEffect =
   /** Starts a replica. The next `World` must have it, in the state `starting`. */
   | { readonly kind: 'start'; readonly service: string; readonly cause: ReplicaCause }
-  /** Stops a replica, and drains it first if it serves. In the next `World` it must be `stopping`, or gone. */
+  /**
+   * Stops a replica, and drains it first if it serves. In the next `World` it must be `stopping`, or
+   * gone.
+   */
   | {
       readonly kind: 'stop'
       readonly service: string

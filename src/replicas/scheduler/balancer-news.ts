@@ -7,7 +7,7 @@ import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { serversInTraffic } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
 
-/** A balancer's pools, as far as the hosts of replicas must know them. */
+/** A balancer's pools, with only the fields that are needed to inform the hosts of replicas. */
 type Pools = readonly { readonly name: string; readonly servers: readonly Server[] }[]
 
 interface Server {
@@ -31,7 +31,8 @@ interface NewsDeps {
 }
 
 /**
- * Tells the hosts of replicas, in a balancer's tags, which of them it has lost or found broken.
+ * Announces in this balancer's tags which hosts and replicas are down or are outliers. The hosts of the
+ * replicas read these tags.
  */
 export function announceLosses(deps: NewsDeps, scope: Scope): void {
   const { serf, tags, pools, opinionOf, onChange } = deps
@@ -57,7 +58,10 @@ export function announceLosses(deps: NewsDeps, scope: Scope): void {
   announce()
 }
 
-/** Returns the handlers by which a balancer tells hosts which replicas get traffic, and what it thinks of a server. */
+/**
+ * Returns a balancer's API handlers for two questions from hosts: which replicas get traffic, and
+ * whether a server is an outlier.
+ */
 export function answerHosts({
   pools,
   opinionOf,
@@ -75,8 +79,9 @@ export function answerHosts({
 }
 
 /**
- * Returns the hosts whose servers are all down, then single replicas that are down, as `host:port`. A single one
- * counts only while half of its pool works. Otherwise the cause is probably a database, and a new replica would not help.
+ * Returns the hosts whose servers are all down, followed by single replicas that are down, as
+ * `host:port`. A single replica is listed only while at least half of its pool works. Otherwise the
+ * cause is probably a database, and a new replica would not help.
  * @param scaledPools the pools with `scale`, by host
  */
 export function lossesIn(
@@ -97,12 +102,18 @@ export function lossesIn(
   return [...hosts.sort(), ...single.map(({ host, port }) => `${host}:${port}`).sort()]
 }
 
-/** True if the server is down, or is ejected for minutes because it has failed its checks again and again. */
+/**
+ * True if the server is down, or is ejected for minutes because it has failed its checks again and
+ * again.
+ */
 function isFailing(server: Server): boolean {
   return isDown(server) || server.reason?.code === 'ejected-flapping'
 }
 
-/** True if the server fails its checks. The state alone does not tell that: a new server is also `down`, until HAProxy has got it. */
+/**
+ * True if the server fails its checks. The state `down` alone is not enough: a new server also has that
+ * state until it is added to HAProxy.
+ */
 function isDown({ state, reason }: Server): boolean {
   return state === 'down' && reason?.also?.code !== 'not-placed' && reason?.also?.code !== 'maintenance'
 }

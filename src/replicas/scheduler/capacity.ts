@@ -17,7 +17,10 @@ export interface HostMemory {
   byInstance(): Promise<readonly { readonly name: string; readonly memoryBytes?: number | undefined }[]>
 }
 
-/** The reason why this host starts no replica of a service. `detail` is the engine's or the replica's own text. */
+/**
+ * The reason why this host starts no replica of a service. `detail` is the engine's or the replica's own
+ * text.
+ */
 export interface Problem {
   readonly service: string
   readonly unschedulable: UnschedulableReason
@@ -25,9 +28,15 @@ export interface Problem {
 }
 
 const MIB = 2 ** 20
-/** The memory of a replica that nobody has measured yet. The first one is measured 2 s after its start. */
+/**
+ * The memory that is assumed for a replica until one was measured. The first measurement is 2 s after
+ * the replica's start.
+ */
 const UNKNOWN_BYTES = 256 * MIB
-/** The free memory that is enough for one replica if none runs anywhere. An old measurement can be wrong. */
+/**
+ * If no host runs a replica, this much free memory is enough to try one. The measured size of a replica
+ * is ignored then, because an old measurement can be wrong.
+ */
 const FIRST_BYTES = 64 * MIB
 /** The part of the memory that stays free for the system, and for replicas that grow. */
 const RESERVE_SHARE = 0.05
@@ -38,7 +47,7 @@ export interface CapacityFacts {
   readonly replicas: number
   /** The most replicas that the tags can list. */
   readonly listedMax: number
-  /** Undefined while the engine is asked, or pulls. */
+  /** True if this host has the service's image. Undefined while the first check or pull still runs. */
   readonly hasImage: boolean | undefined
   /** Free memory, without the memory that starting replicas will take. */
   readonly freeBytes: number
@@ -48,7 +57,7 @@ export interface CapacityFacts {
   readonly isFirst: boolean
 }
 
-/** Returns how many more replicas this host can start, and why none. */
+/** Returns how many more replicas this host can start. If that is 0, also returns the reason. */
 export function capacityFor(
   template: ServiceSpec,
   facts: CapacityFacts,
@@ -67,12 +76,15 @@ export function capacityFor(
   return { capacity: Math.min(places, fitting), unschedulable: undefined }
 }
 
-/** Returns the memory that one more replica needs. A replica may grow to its limit. */
+/** Returns the memory that one more replica needs: its `mem_limit` if set, else the measured size. */
 export function replicaBytesOf(template: ServiceSpec, measuredBytes: number | undefined): number {
   return template.mem_limit ?? Math.max(MIB, measuredBytes ?? UNKNOWN_BYTES)
 }
 
-/** The interval at which the image is checked again. Somebody may delete an image that no container uses, or the engine may stop. */
+/**
+ * The interval at which the image is checked again. Somebody may delete an image that no container uses,
+ * or the engine may stop.
+ */
 const IMAGE_CHECK_MS = 30_000
 const IMAGE_RETRY_MS_MIN = 2_000
 
@@ -83,10 +95,13 @@ interface ImageDeps {
   readonly onChange: () => void
 }
 
-/** Keeps the image of one service on this host, so that healing needs no registry. */
+/**
+ * Keeps the image of one service on this host, so that a lost replica can be replaced without the
+ * registry.
+ */
 export class ImagePuller {
   readonly image: string | undefined
-  /** Undefined until the first pull has ended. */
+  /** True if the image is on this host. Undefined until the first pull has ended. */
   hasImage: boolean | undefined
   problem: string | undefined
   readonly #template: ServiceSpec

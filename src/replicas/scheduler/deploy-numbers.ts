@@ -1,6 +1,7 @@
 /**
- * Each deploy has a number: the Unix time in seconds, or one above the highest known number. The shared state has
- * the number of the last complete deploy. A host's tag has the number of its own version.
+ * Each deploy has a number: the Unix time in seconds, or one above the highest known number. The shared
+ * state holds the number of the last complete deploy. A host's tag holds the number of the host's own
+ * version.
  */
 import * as z from 'zod'
 import type { Clock } from '../../base/tools/index.ts'
@@ -13,7 +14,10 @@ type Saved = Pick<SavedService, 'took' | 'complete' | 'isDeploying'>
 /** The time that a new host may need to hear of the ring's last deploy. */
 const NEW_MS = 30_000
 
-/** Returns the number for a new deploy. The time puts it above the numbers of hosts that the ring has forgotten. */
+/**
+ * Returns the number for a new deploy. It is at least the Unix time, so it is also above the numbers on
+ * hosts that the ring has forgotten.
+ */
 export function nextDeployNumber(known: readonly number[], wallMs: number): number {
   const plausible = known.filter(deploy => isPlausibleDeploy(deploy, wallMs))
   return Math.max(Math.floor(wallMs / 1_000), Math.max(0, ...plausible) + 1)
@@ -29,7 +33,7 @@ export class CompleteDeploys {
     this.#clock = deps.clock
   }
 
-  /** Returns 0 if no deploy is known. */
+  /** Returns the number of the service's last complete deploy, or 0 if none is known. */
   numberOf(service: string): number {
     const deploy = this.#table.get(service)?.value ?? 0
     return isPlausibleDeploy(deploy, this.#clock.wallMs()) ? deploy : 0
@@ -40,7 +44,10 @@ export class CompleteDeploys {
     return this.#table.get(service)?.writer
   }
 
-  /** Makes all hosts outdated that have not taken this deploy. @throws the errors of `Table.set` */
+  /**
+   * Records a deploy as complete. All hosts with an older version are outdated from then on.
+   * @throws the errors of `Table.set`
+   */
   async set(service: string, deploy: number): Promise<void> {
     if (deploy > this.numberOf(service)) await this.#table.set(service, deploy)
   }
@@ -51,15 +58,15 @@ export class CompleteDeploys {
   }
 }
 
-/** Knows whether this host has missed a deploy of one service. */
+/** Tracks the version of one service on this host, and whether the host has missed a deploy. */
 export class OwnVersion {
-  /** A deploy has begun or failed, and none has proved its version since. */
+  /** True from the start of a deploy until a version is proved. It stays true after a failed deploy. */
   isDeploying: boolean
   #took: number
   #complete: number
   #newUntilMs: number
 
-  /** @param saved undefined if the service is new on this host. Then it has the present version */
+  /** @param saved undefined if the service is new on this host. Then it counts as up to date */
   constructor(saved: Saved | undefined, wallMs: number) {
     this.#complete = saved?.complete ?? 0
     this.#took = saved?.took ?? this.present(wallMs)
@@ -67,19 +74,20 @@ export class OwnVersion {
     this.#newUntilMs = saved === undefined ? wallMs + NEW_MS : 0
   }
 
-  /** Returns the number of a version that is put in place now, without a deploy. */
+  /** Returns the deploy number for a version that is installed now, outside of a deploy. */
   present(wallMs: number): number {
     return Math.max(this.#complete, Math.floor(wallMs / 1_000), 1)
   }
 
-  /** Notes that this host has got the version of a deploy, which may still fail on others. */
+  /** Records that this host has the version of a deploy. The deploy may still fail on other hosts. */
   take(deploy: number, wallMs: number): void {
     if (isPlausibleDeploy(deploy, wallMs)) this.#took = Math.max(this.#took, deploy)
   }
 
   /**
-   * Follows the number of the last complete deploy.
-   * @param knowsRing true if this host has met another host of the service, and has the ring's shared state
+   * Updates the number of the last complete deploy.
+   * @param knowsRing true if this host has met another host of the service, and has the ring's shared
+   * state
    */
   follow(complete: number, knowsRing: boolean, wallMs: number): void {
     if (complete > this.#complete) this.isDeploying = false

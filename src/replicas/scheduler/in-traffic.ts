@@ -1,6 +1,7 @@
 /**
- * Asks the balancers which replicas get traffic, before this host drains one. A replica can be ready
- * long before: its host is just back from a freeze or a split, or a balancer is slow.
+ * Asks the balancers which replicas get traffic, before this host drains a replica. A replica can be
+ * ready long before it gets traffic: its host may be just back from a freeze or a network split, or a
+ * balancer may be slow.
  */
 import type { ServersInTraffic } from '../../cluster/api/index.ts'
 import { type Clock, groupBy } from '../../base/tools/index.ts'
@@ -9,11 +10,16 @@ import type { PeerRequests } from '../../cluster/peers/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 
-/** A balancer that does not answer holds up a drain for this long, as a silent host does. */
+/**
+ * A balancer that does not answer blocks a drain for at most this long. Silent hosts have the same
+ * limit.
+ */
 const SILENT_MS_MAX = 10_000
 const ANSWER_MS_MAX = 1_000
 
-/** Returns a balancer's answer for the servers of a pool. */
+/**
+ * Counts the ready servers of a pool for each host. This is a balancer's answer to `GET /v1/in-traffic`.
+ */
 export function serversInTraffic(
   servers: readonly { name: string; port: number; state: string }[],
 ): ServersInTraffic {
@@ -38,9 +44,10 @@ export class InTraffic {
   }
 
   /**
-   * Asks the balancers which servers of a pool are in traffic.
-   * Never rejects. A balancer that sends nothing to this host loses nothing by its drain, and does not count.
-   * @returns the lowest number of a host's servers in traffic on any balancer. Infinity if none counts
+   * Asks the balancers which servers of a pool are in traffic. Ignores balancers that send no traffic to
+   * this host, because a drain here does not affect them. Never rejects.
+   * @returns a function that counts a host's servers in traffic, as the minimum over the balancers. It
+   * returns Infinity if all balancers are ignored
    */
   async ask(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps

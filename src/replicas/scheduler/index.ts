@@ -1,6 +1,7 @@
 /**
- * scheduler: runs the local replicas of each service with `scale`. It shows `placement`
- * the ring and this host, and lets the supervisor carry out the decisions. `scheduler.ts` is that loop.
+ * scheduler: runs the local replicas of each service with `scale`. It passes the state of the ring and
+ * of this host to `placement`, and lets the supervisor carry out the decisions. `scheduler.ts` has that
+ * loop.
  */
 export { announceLosses, answerHosts } from './balancer-news.ts'
 export { CompleteDeploys, nextDeployNumber } from './deploy-numbers.ts'

@@ -1,4 +1,6 @@
-/** Balancers find the servers that hang or fail. The hosts of these servers replace them. */
+/**
+ * Replaces outliers: servers that hang or fail. Balancers detect an outlier, and its host replaces it.
+ */
 import type { OutlierOpinion } from '../../cluster/api/index.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
 import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
@@ -20,12 +22,16 @@ interface OutlierDeps {
 
 const ANSWER_MS_MAX = 1_000
 const ASK_PAUSE_MS = 2_000
-/** The most that a balancer's timeout may prolong a drain. It has a limit, because any member can claim to be a balancer. */
+/**
+ * The upper limit for a drain time that comes from a balancer's timeout. The limit is needed because any
+ * member can claim to be a balancer.
+ */
 const DRAIN_MS_MAX = 3_600_000
 
 /**
- * Replaces this host's instances whose fault a balancer has confirmed. Its tag only says where to look, because
- * a tag can be older than the instance. Nothing runs while no tag names an instance.
+ * Replaces this host's instances that a balancer has confirmed as faulty. A balancer's tag is only a
+ * hint, because the tag can be older than the instance. So the balancers are asked before each
+ * replacement. Does nothing while no tag names an instance of this host.
  */
 export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
   const { clock, serf } = deps
@@ -50,8 +56,9 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
 }
 
 /**
- * Decides from the opinions of all balancers. One that sends the server nothing has no opinion, and blocks nothing.
- * One that gets answers shows that the server is only busy, or that the other balancer has the fault.
+ * Returns the opinion that confirms a server's fault, or undefined if the fault is not confirmed. A
+ * balancer that sends no requests to the server does not affect the result. A balancer that gets good
+ * answers vetoes the fault: the server is then only busy, or the reporting balancer is at fault.
  */
 export function confirmedIn(opinions: readonly OutlierOpinion[]): OutlierOpinion | undefined {
   if (opinions.some(({ isAnswering }) => isAnswering)) return undefined

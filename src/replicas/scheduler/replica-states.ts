@@ -6,11 +6,16 @@ import type { Replica } from '../placement/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 
-/** After this many short runs in a row, another host should try. */
+/** A replica counts as failed after this many short runs in a row. Then another host should try. */
 const FAILURES_MAX = 3
-/** A ready replica has failed if no balancer has taken it after this time, or if all have had it down for so long. */
+/**
+ * A ready replica counts as failed if it gets no traffic for this long. Either no balancer has accepted
+ * it, or all balancers report it as down.
+ */
 const UNREACHABLE_MS = 10_000
-/** After this time, it is enough that one balancer uses a new replica. */
+/**
+ * The time for which a new replica waits until all balancers use it. Afterwards, one balancer is enough.
+ */
 const ALL_BALANCERS_MS = 3_000
 const ASK_PAUSE_MS_MIN = 50
 const ASK_PAUSE_MS_MAX = 2_000
@@ -30,8 +35,8 @@ interface ReadyInstance {
 }
 
 /**
- * Tells placement the states of one service's replicas. A replica serves only when balancers use it. Otherwise a
- * host behind a firewall would take the place of replicas that work.
+ * Derives the states of one service's replicas for `placement`. A replica counts as serving only when
+ * balancers use it. Otherwise unreachable replicas behind a firewall could replace working replicas.
  */
 export class ReplicaStates {
   readonly #deps: StatesDeps
@@ -46,7 +51,10 @@ export class ReplicaStates {
     this.#deps = deps
   }
 
-  /** @param isDown true if all balancers have this instance down, while other servers of its pool work */
+  /**
+   * Returns the replicas that these instances belong to, each with its state.
+   * @param isDown true if all balancers have this instance down, while other servers of its pool work
+   */
   of(instances: readonly ServiceStatus[], isDown: (instance: ServiceStatus) => boolean): Replica[] {
     const byName = groupBy(instances, ({ name }) => name)
     const readyIds = instances.flatMap(({ state, instance }) =>
@@ -136,5 +144,8 @@ export class ReplicaStates {
   }
 }
 
-/** The states of a replica, the best first. A replica has two instances while it is replaced, and the better state counts. */
+/**
+ * The states of a replica, the best first. A replica has two instances while it is replaced, and the
+ * better state counts.
+ */
 const BEST_FIRST: readonly Replica['state'][] = ['serving', 'failed', 'restarting', 'starting']

@@ -4,7 +4,10 @@ const amount = z.number().min(0)
 
 const SavedService = z.object({
   name: z.string(),
-  /** The number of the last deploy whose version this host has, and of the last complete one. */
+  /**
+   * The number of the deploy whose version this host has. `complete` is the number of the last complete
+   * deploy.
+   */
   took: amount,
   complete: amount,
   isDeploying: z.boolean().optional(),
@@ -13,7 +16,10 @@ const SavedService = z.object({
 })
 export type SavedService = z.output<typeof SavedService>
 
-/** The facts that a host cannot learn again from the ring at once. */
+/**
+ * The scheduler's state file. It holds the facts that a restarted agent cannot get from the ring at
+ * once.
+ */
 export const SavedReplicas = z.object({
   /** The time of the save, by the wall clock. */
   atMs: amount,

@@ -51,11 +51,17 @@ const MIB = 2 ** 20
 /** One service with `scale` on this host. */
 export class ScaledService {
   template: Template
-  /** The service is no longer in the configuration. Its replicas serve until other hosts have replaced them. */
+  /**
+   * The service is no longer in the configuration. Its replicas serve until other hosts have replaced
+   * them.
+   */
   isRemoved = false
   /** The memory of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
-  /** The same on other hosts that serve now. Set only while this host has no replica to measure. */
+  /**
+   * The memory of the largest replica that other serving hosts announce. Set only while this host has no
+   * replica to measure.
+   */
   #heardBytes: number | undefined
   readonly version: OwnVersion
   readonly #deps: ServiceDeps
@@ -82,7 +88,9 @@ export class ScaledService {
     return this.template.ready.timeout ?? START_MS_MAX
   }
 
-  /** The reason why no replica starts: the problem with the image, or else the last failure of a replica. */
+  /**
+   * The reason why no replica starts: the problem with the image, or else the last failure of a replica.
+   */
   get detail(): string | undefined {
     return this.#image.problem ?? this.#lastFailure
   }
@@ -115,7 +123,7 @@ export class ScaledService {
     return this.#deps.supervisor.replicasOf(this.name)
   }
 
-  /** Returns the memory that replicas will take which do not use it yet. */
+  /** Returns the memory to reserve for the replicas that are still starting. */
   promisedBytes(): number {
     const starting = this.instances().filter(({ state }) => state !== 'ready' && state !== 'stopping')
     return starting.length * this.#replicaBytes
@@ -178,7 +186,10 @@ export class ScaledService {
     this.#image.stop()
   }
 
-  /** True if an operator has drained this host. Without `--force`, the drain does not count while all other hosts are gone or drained, so that the service stays up. */
+  /**
+   * True if an operator has drained this host. A drain without `--force` is ignored while all other
+   * hosts are gone or drained, so that the service stays up.
+   */
   #isDrained(peers: readonly Peer[]): boolean {
     const { serf, drains } = this.#deps
     const { name, pool } = this.template
@@ -189,7 +200,7 @@ export class ScaledService {
     )
   }
 
-  /** Remembers the text of a failed replica, because placement removes the replica itself. */
+  /** Remembers why a replica has failed, because placement soon removes the failed replica. */
   #noteFailure(instances: readonly ServiceStatus[], replicas: readonly Replica[]): void {
     const failed = instances.find(({ state }) => state === 'backoff' || state === 'quarantined')
     if (failed?.failure !== undefined) {
@@ -210,7 +221,10 @@ function aliveHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
   return peers.flatMap(({ status, locals }) => (status === 'alive' ? (locals.get(service) ?? []) : []))
 }
 
-/** True while this host has replicas that others will replace. False if none is left, or they have no other place. */
+/**
+ * True while this host serves replicas that other hosts will replace. False if no replica is left, or if
+ * no other host can take them.
+ */
 export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
   // A barred host announces no capacity, but it starts a replica that no other host can take.
   const isLastResort = ({ unschedulable, failed }: LocalReplicas) =>

@@ -55,15 +55,16 @@ interface SchedulerDeps {
     get(service: string): number | undefined
     onChange(listener: () => void): () => void
   }
-  /** The file for the next agent. */
+  /** The path of the state file, which the agent reads at its next start. */
   readonly path: string
   /** True if the settings name members to join, or a way to find them. */
   readonly joinsOthers: boolean
 }
 
 /**
- * Asks a host for its current local replicas of a service. The request is the service's name. This is a query,
- * because a short silence counts as a sign of death, and a TLS handshake can take as long.
+ * Asks a host for its current local replicas of a service. The request is the service's name. It is sent
+ * as a Serf query, not over TLS. A short silence marks a host as dead, and a TLS handshake alone can
+ * take that long.
  */
 const LOCAL_REPLICAS_CALL: Call<string, string> = {
   name: 'local-replicas',
@@ -80,7 +81,10 @@ const MEASURE_MS = 30_000
 /** A new replica is measured this long after it has begun to serve. */
 const FIRST_MEASURE_MS = 2_000
 
-/** Announces the replicas that an earlier agent has left, so that the node's first message has them. */
+/**
+ * Announces the replicas that still run from the previous agent, so that this node's first gossip
+ * message includes them.
+ */
 export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): void {
   const locals = templatesOf(supervisor).map(({ name, pool, scale: { min, max } }) => {
     const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
@@ -90,7 +94,10 @@ export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): v
   announce(tags, locals)
 }
 
-/** Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`, it does nothing. */
+/**
+ * Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`,
+ * it does nothing.
+ */
 export class Scheduler {
   readonly #deps: SchedulerDeps
   readonly #file: StateFile<SavedReplicas>
@@ -99,7 +106,10 @@ export class Scheduler {
   readonly #completeDeploys: CompleteDeploys
   readonly #inTraffic: InTraffic
   readonly #services = new Map<string, ScaledService>()
-  /** The services that have reached their number once. Removed services keep running until all have. */
+  /**
+   * The services that have reached their desired replicas at least once. A service that was removed from
+   * the configuration keeps running until all remaining services are in this set.
+   */
   readonly #placed = new WeakSet<ScaledService>()
   readonly #timer: TickTimer
   readonly #passes: Listeners
@@ -188,12 +198,18 @@ export class Scheduler {
     this.wake()
   }
 
-  /** Returns the number for `tookDeploy` if only this host restarts. With that number, the host is not outdated. */
+  /**
+   * Returns the deploy number to pass to `tookDeploy` when only this host restarts. The number is high
+   * enough that the host is not outdated.
+   */
   presentDeploy(service: string): number {
     return this.#services.get(service)?.version.present(this.#deps.clock.wallMs()) ?? 0
   }
 
-  /** Announces that a deploy runs, or has ended. No replica moves by itself while any host announces one. A complete deploy also ends the announcement. */
+  /**
+   * Announces whether a deploy of the service runs. While any host announces a deploy, replicas do not
+   * move automatically. The announcement also ends when a deploy completes.
+   */
   setDeploying(service: string, isDeploying: boolean): void {
     const version = this.#services.get(service)?.version
     if (version !== undefined) version.isDeploying = isDeploying
@@ -201,8 +217,10 @@ export class Scheduler {
   }
 
   /**
-   * Starts a replica if another host has at least two more. That host then drains one. Waits only if this agent has
-   * just started. @returns the name of the new replica
+   * Moves a replica to this host, if another host has at least two more replicas. This host starts the
+   * replica, and the other host then drains one. If this agent has just started, first waits until it
+   * has settled.
+   * @returns the name of the new replica, if one was started
    */
   async takeReplica(service: string, signal?: AbortSignal): Promise<string | undefined> {
     const isSettled = () => this.#isStopped || this.#locals.get(service)?.isSettling !== true
@@ -225,8 +243,9 @@ export class Scheduler {
   }
 
   /**
-   * Lets other hosts replace this host's replicas, and starts none from now on. Resolves when all replicas drain.
-   * Resolves earlier if they have no other place, after their `ready.timeout`, or on abort. Never rejects.
+   * Hands this host's replicas over to other hosts, and starts no new replicas from now on. Resolves
+   * when all replicas are draining. Resolves earlier if no other host can take them, after the service's
+   * `ready.timeout`, or on abort. Never rejects.
    */
   async handOver(signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
@@ -255,7 +274,7 @@ export class Scheduler {
       log.warn({ services: left }, 'some replicas stop before another host has replaced them')
   }
 
-  /** Starts and stops nothing from now on. Can be called twice. */
+  /** Stops the scheduler. The replicas keep running. Can be called twice. */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer.stop()
@@ -318,7 +337,10 @@ export class Scheduler {
     }
   }
 
-  /** Returns the other members. Also tells placement if this host has slept, or has been cut off from all others. */
+  /**
+   * Returns the other members. Also tells placement if this host has slept, or has been cut off from all
+   * others.
+   */
   #observePeers(): Peer[] {
     const { clock, serf } = this.#deps
     const self = serf.local().name
@@ -428,7 +450,10 @@ export class Scheduler {
     return own !== undefined && isHandingOver(own, stayingHosts(this.#peers, service))
   }
 
-  /** Shortens the drains of replicas above `max`. Otherwise each surge would add to the replicas that WebSockets keep for hours. A worker still ends its job. */
+  /**
+   * Shortens the drains of the replicas above `max`. WebSockets can keep a draining replica alive for
+   * hours, so each surge would leave more replicas behind. Workers are exempt, and finish their jobs.
+   */
   #keepBelowMax(service: string): void {
     const { pool, scale } = this.#services.get(service)?.template ?? {}
     if (pool === undefined || scale === undefined) return
@@ -439,7 +464,10 @@ export class Scheduler {
     )
   }
 
-  /** Shortens the drain of a replica if a missing replica has no other place, because a draining replica still uses capacity. A worker still ends its job. */
+  /**
+   * Shortens this host's drains if a replica is missing and no host has capacity for it. A draining
+   * replica still uses capacity. Workers are exempt, and finish their jobs.
+   */
   #freeCapacityIfNeeded(): void {
     for (const [service, own] of this.#locals) {
       if (own.pool === undefined) continue

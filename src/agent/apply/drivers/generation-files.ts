@@ -39,7 +39,10 @@ export class GenerationFiles {
     return { generations, rollback: isRollback(rollback) ? rollback : undefined, problems }
   }
 
-  /** @throws the system's error */
+  /**
+   * Writes the file of `generation`, and deletes the files of `outdated`.
+   * @throws the system's error
+   */
   async replace(outdated: readonly Generation[], generation: Generation): Promise<void> {
     await mkdir(this.#directory, { recursive: true, mode: 0o700 })
     await writeFileAtomic(this.#pathOf(generation), `${encodeGeneration(generation)}\n`)
@@ -54,7 +57,10 @@ export class GenerationFiles {
     await writeFileAtomic(path, `${JSON.stringify(rollback)}\n`)
   }
 
-  /** Reads a template file. Undefined: it cannot be read, or `template` names a built-in one. */
+  /**
+   * Reads a template file. Returns undefined if the file cannot be read, or if `template` names a
+   * built-in template.
+   */
   async readTemplate(template: string): Promise<string | undefined> {
     if (!template.startsWith('/')) return undefined
     return await readRegularFile(template, FILE_BYTES_MAX).catch(() => undefined)

@@ -23,13 +23,16 @@ export interface CertificateStatus {
   readonly path: string
   /** The certificate that clients get. */
   readonly certificate: Omit<Certificate, 'pem'> | undefined
-  /** True if a newer certificate is due, or not in force yet. */
+  /** True if a new certificate must be ordered, or if HAProxy has not loaded the newest one yet. */
   readonly isPending: boolean
   /** The balancers that have this certificate. */
   readonly balancers: readonly string[]
   /** The balancer that orders a certificate now. */
   readonly orderedBy: string | undefined
-  /** `by`: the balancer that had the problem. `retryInMs`: the time until the next order. */
+  /**
+   * Why there is no newer certificate.
+   * `by` is the balancer that had the problem. `retryInMs` is the time until the next order.
+   */
   readonly problem: (OrderProblem & { readonly by: string; readonly retryInMs?: number }) | undefined
 }
 
@@ -37,9 +40,12 @@ interface CertificatesDeps extends Deps, OrderDeps {
   /** The name of this balancer. */
   readonly node: string
   readonly files: CertificateFiles
-  /** The secret of the account. Undefined: this balancer has an account of its own. */
+  /**
+   * The secret from which all balancers derive their shared ACME account. If it is undefined, this
+   * balancer creates an account of its own.
+   */
   readonly balancerKey: Uint8Array | undefined
-  /** Writes into the history. */
+  /** Writes a record to the event log. */
   readonly record: (record: {
     actor: string
     command: string
@@ -48,7 +54,8 @@ interface CertificatesDeps extends Deps, OrderDeps {
   }) => void
   /**
    * Asks the other balancers for their `sharedState`. Never rejects.
-   * @returns `answer`: undefined if none has come. `isJoining`: this node still looks for its ring
+   * @returns the balancers that were asked. `answer` is undefined if a balancer has not answered.
+   * `isJoining` is true while this node still looks for its ring
    */
   readonly askOthers: () => Promise<{
     asked: readonly { name: string; ip: string; answer: unknown }[]
@@ -56,22 +63,22 @@ interface CertificatesDeps extends Deps, OrderDeps {
   }>
 }
 
-/** The last answer of another balancer. It stays while that balancer is silent. */
+/** The facts from the last answer of another balancer. They are kept while that balancer is silent. */
 export interface LastKnown {
-  /** Negative if this balancer's clock is behind. */
+  /** How far this balancer's clock is ahead of the other balancer's clock. Negative if it is behind. */
   readonly aheadMs: number
-  /** Maps a host name to the end of the certificate in that balancer's HAProxy. */
+  /** Maps a host name to the expiry time of the certificate in the other balancer's HAProxy. */
   readonly endsAtMs: ReadonlyMap<string, number>
   readonly isSilent?: boolean
 }
 
-/** Gives HAProxy the texts of files, by their paths. Does nothing if it already has them. */
+/** Loads files into HAProxy, unless they are already loaded. `texts` maps a path to the file's text. */
 type UpdateHaproxy = (texts: ReadonlyMap<string, string>) => Promise<void>
 
 const PASS_INTERVAL_MS_MIN = 1_000
 const PASS_INTERVAL_MS_MAX = 30_000
 const SELF_CHECK_INTERVAL_MS = 10_000
-/** The time for which orders wait for a balancer that does not answer, because it may be ordering. */
+/** The longest time that orders wait for a balancer that does not answer. It may be ordering, too. */
 const SILENCE_MS_MAX = 20_000
 const CA_BYTES_MAX = 2 ** 20
 const RECORDED_MAX = 1_000
@@ -80,28 +87,31 @@ const FIRST_ORDER =
 
 /**
  * Keeps a valid certificate for each host name, together with the other balancers. There is no leader.
- * Each pass copies newer certificates from the others, saves them, and gives them to HAProxy. If one is
- * still due then, this balancer orders it.
+ * Each pass copies newer certificates from the other balancers, saves them, and loads them into HAProxy.
+ * If a certificate is still missing or due for renewal, this balancer orders it.
  */
 export class Certificates {
   readonly #deps: CertificatesDeps
   readonly #states = new Map<string, HostState>()
-  /** The names in HAProxy's configuration. `#states` can also have those of its next configuration. */
+  /**
+   * The host names in HAProxy's current configuration. `#states` can also contain the host names of the
+   * next configuration.
+   */
   #hosts: readonly string[] = []
   #settings: AcmeSettings
   /** The last answer of each other balancer. */
   #others: ReadonlyMap<string, AcmeState> = new Map()
-  /**
-   * The last answer of each balancer: how far our clock was ahead of its clock, and the ends of its
-   * certificates by host name.
-   */
+  /** Maps each other balancer to its clock offset and to the expiry times of its certificates. */
   readonly #lastKnown = new Map<string, LastKnown>()
   /** The time since which orders wait for a balancer that does not answer (`clock.nowMs`). */
   #silentSinceMs: number | undefined
   #haveAllAnswered = true
-  /** The account of an earlier balancer key, while certificates of it are in use. */
+  /** The ACME account of the previous balancer key. Set while its certificates are still in use. */
   #formerAccount: AcmeAccount | undefined
-  /** Reads and refusals that the history has. Each pass repeats them. */
+  /**
+   * The IDs of the certificate reads, copies and refusals that are already in the event log. Each pass
+   * repeats these actions, but they are logged only once.
+   */
   readonly #recorded = new Set<string>()
   #silent: readonly string[] = []
   #ordering: { readonly host: string; readonly stop: AbortController; done?: Promise<void> } | undefined
@@ -117,8 +127,9 @@ export class Certificates {
   }
 
   /**
-   * Call this before HAProxy gets new host names. Reads their certificates from the disk. If one is missing
-   * or due, copies it from the other balancers. Orders nothing.
+   * Reads the certificates of new host names from the disk. If a certificate is missing or due for
+   * renewal, copies it from the other balancers. Orders nothing. Call this before HAProxy gets the
+   * names.
    * @param beforeAsking is awaited before the other balancers are asked
    * @throws the system's error if a file cannot be read
    */
@@ -145,7 +156,7 @@ export class Certificates {
     if (problem === undefined) for (const state of added) state.inForce = state.certificate
   }
 
-  /** Sets the names that HAProxy has now. `prepare` must have seen them. */
+  /** Sets the host names that HAProxy serves now. Call `prepare` with these names first. */
   configure(hosts: readonly string[], configured: AcmeSettings): void {
     const settings = this.#withAccount(configured)
     const isOrderWanted =
@@ -166,7 +177,7 @@ export class Certificates {
     this.wake()
   }
 
-  /** Requests a pass. */
+  /** Starts the next pass of `run` without the usual pause. */
   wake(): void {
     this.#changedAtMs = this.#deps.clock.nowMs()
     this.#wake.abort()
@@ -188,14 +199,17 @@ export class Certificates {
     await this.#ordering?.done
   }
 
-  /** Returns the `sharedState` for a balancer. The history tells once which keys an address has got. */
+  /**
+   * Returns the `sharedState` for the balancer at `ip`. The event log records once for each certificate
+   * that this address has read it, with its private key.
+   */
   shareWith(ip: string): AcmeState {
     for (const { host, certificate } of this.#states.values())
       if (certificate) this.#recordOnce(`balancer at ${ip}`, 'read', host, certificate)
     return this.sharedState()
   }
 
-  /** Returns what the other balancers may copy. */
+  /** Returns the certificates and order attempts that the other balancers may copy. */
   sharedState(): AcmeState {
     const hosts = [...this.#states.values()].map(({ host, certificate, inForce, attempt }) => {
       return { host, pem: certificate?.pem, inForce: inForce?.fingerprint, attempt }
@@ -219,7 +233,9 @@ export class Certificates {
     })
   }
 
-  /** Returns what each other balancer has said last. */
+  /**
+   * Returns the clock offset and the certificates' expiry times of each other balancer, as last seen.
+   */
   lastKnown(): [balancer: string, LastKnown][] {
     return [...this.#lastKnown].map(([name, known]) => [
       name,
@@ -256,7 +272,10 @@ export class Certificates {
     this.#changedAtMs = clock.nowMs()
   }
 
-  /** @param ca the setting `acme.ca` */
+  /**
+   * Asks the other balancers for their state, and copies newer certificates and order attempts.
+   * @param ca the setting `acme.ca`
+   */
   async #copyFromOthers(ca = this.#settings.ca): Promise<void> {
     const { clock, askOthers } = this.#deps
     const { asked, isJoining } = await askOthers()
@@ -296,7 +315,10 @@ export class Certificates {
     this.#lastKnown.set(node, { aheadMs: this.#deps.clock.wallMs() - nowMs, endsAtMs: new Map(ends) })
   }
 
-  /** Takes a newer certificate if a known authority has signed it, or the authority of the own one. */
+  /**
+   * Adopts another balancer's certificate if it is newer and has a trusted signature. Trusted are the
+   * public root CAs, the roots in `acme.ca`, and the CAs in the chain of the current certificate.
+   */
   #copyCertificate(shared: SharedHost, from: string, ownRoots: string): void {
     const state = this.#states.get(shared.host)
     const newer = state?.newerCertificate(shared)
@@ -328,8 +350,9 @@ export class Certificates {
   }
 
   /**
-   * Adds the account to the authority's URL, after a `#`. So after a new balancer key, all certificates
-   * are those of another authority, and are replaced: who had the old key, has their keys, too.
+   * Appends `#` and a short ID of the account to the authority's URL. A new balancer key changes the
+   * account, and so the URL. All certificates then seem to come from another authority, and are
+   * replaced. This is wanted: anyone who had the old balancer key also has their private keys.
    */
   #withAccount(settings: AcmeSettings): AcmeSettings {
     const secret = this.#sharedSecret()
@@ -345,7 +368,10 @@ export class Certificates {
     return balancerKey && Buffer.from(balancerKey).toString('base64')
   }
 
-  /** Writes the files that differ. Never throws: the next pass tries again. */
+  /**
+   * Saves the certificates, the account and the attempts to the disk, if they have changed. Never
+   * throws: the next pass tries again.
+   */
   async #save(): Promise<{ account?: AcmeAccount | undefined; problem?: OrderProblem }> {
     const { files } = this.#deps
     const states = [...this.#states.values()]
@@ -414,9 +440,9 @@ export class Certificates {
   }
 
   /**
-   * `#ordering` is set, so other balancers can see that this one wants to order. Asks them once more. If
-   * another one wants the same host name, does not order. If both give up, jitter decides who tries first.
-   * Never rejects.
+   * Asks the other balancers once more, and orders only if none of them wants to order for the same host
+   * name. `#ordering` is already set, so the others can see this balancer's intent. If two balancers
+   * both give up, jitter decides which one tries again first. Never rejects.
    */
   async #orderUnlessAnotherDoes(
     state: HostState,
@@ -492,9 +518,11 @@ export class Certificates {
   }
 
   /**
-   * Returns half the time since the last change, from 1 s to 30 s, or the time until the next order. A
-   * jitter of ±0.5 s separates the passes of two balancers.
-   * @param lastPassAtMs the wall clock at the beginning of the last pass. An order may have become due during it
+   * Returns the pause before the next pass: half the time since the last change, from 1 s to 30 s. The
+   * pause is shorter if an order is due sooner. A jitter of ±0.5 s separates the passes of two
+   * balancers.
+   * @param lastPassAtMs the wall clock time at which the last pass began. An order may have become due
+   * during that pass
    */
   #passIntervalMs(lastPassAtMs: number): number {
     const { clock, random, node } = this.#deps

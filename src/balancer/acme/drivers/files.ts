@@ -25,7 +25,7 @@ export class CertificateFiles {
     this.#directory = join(stateDir, 'certificates')
   }
 
-  /** A map for HAProxy. Its key `thumbprint` has the account's thumbprint. */
+  /** The path of a map file for HAProxy. It maps the key `thumbprint` to the account's thumbprint. */
   get accountMap(): string {
     return join(this.#directory, 'account.map')
   }
@@ -52,8 +52,8 @@ export class CertificateFiles {
   }
 
   /**
-   * Renames each file that cannot be used to `NAME.damaged`, also if it is a directory or the like.
-   * Never throws: the next read or write reports an error of the system.
+   * Renames each unusable file to `NAME.damaged`. That includes a directory in the place of a file.
+   * Never throws: the next read or write reports a system error.
    */
   async putDamagedAside(hosts: readonly string[], log: Log): Promise<void> {
     if (hosts.length === 0) return
@@ -107,7 +107,10 @@ export class CertificateFiles {
     })
   }
 
-  /** Deletes the file if there is no attempt. @throws the system's error */
+  /**
+   * Saves the last order attempt for a host name. If `attempt` is undefined, deletes the file.
+   * @throws the system's error
+   */
   async saveAttempt(host: string, attempt: OrderAttempt | undefined): Promise<void> {
     const path = this.#path(host, 'order.json')
     if (attempt === undefined) await writes.run(() => rm(path, { force: true }))
@@ -138,7 +141,7 @@ export class CertificateFiles {
   }
 }
 
-/** @returns true if the thing at `path` was renamed */
+/** Renames `path` to `PATH.damaged` if it exists and fails `isGood`. @returns true if it was renamed */
 async function putAsideUnless(
   isGood: (path: string) => Promise<boolean>,
   path: string,
@@ -155,8 +158,9 @@ async function putAsideUnless(
 }
 
 /**
+ * Reads a file as text.
  * @returns undefined if the file is missing or too long
- * @throws other errors of the system, so that nobody replaces a good file that cannot be read just now
+ * @throws other system errors, so that a good file is not replaced after a temporary read error
  */
 async function readText(path: string): Promise<string | undefined> {
   try {

@@ -18,7 +18,7 @@ export interface OrderRequest {
   readonly replaces: Certificate | undefined
   /** The order of an earlier attempt. It is continued if that is possible. */
   readonly earlier: OrderAttempt['order']
-  /** Gets a new order as soon as the authority has made it. */
+  /** Is called with a new order as soon as the authority has created it. */
   readonly onOrder: (order: NonNullable<OrderAttempt['order']>) => Promise<void>
 }
 
@@ -32,13 +32,19 @@ const ANSWER_MS_MAX = 30_000
 const ANSWER_BYTES_MAX = 2 ** 20
 /** The maximum wait for the authority to check a challenge, or to sign. */
 const STATUS_MS_MAX = 120_000
-/** The limit of requests for one order. It needs about 20, and 60 more for each longest wait. */
+/**
+ * The limit of HTTP requests for one order. An order needs about 20 requests, and 60 more for each wait
+ * that lasts the full `STATUS_MS_MAX`.
+ */
 const REQUESTS_MAX = 250
 /** The pause after a rate limit, if the authority names none. */
 const RATE_LIMIT_PAUSE_MS = 3_600_000
-/** A renewal may be early by this part of the certificate's lifetime. No clock is exact. */
+/** A renewal may be early by this fraction of the certificate's lifetime, because no clock is exact. */
 const CLOCK_TOLERANCE_SHARE = 1 / 20
-/** The limit of tries. An account seldom has more than one valid authorization for a name. */
+/**
+ * The limit of authorizations that `withdrawAuthorizations` deactivates. An account seldom has more than
+ * one valid authorization for a name.
+ */
 const AUTHORIZATIONS_MAX = 5
 const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
 
@@ -60,9 +66,10 @@ export async function orderCertificate(
 }
 
 /**
- * An authority signs without a new challenge for weeks after an account has passed one. This ends that
- * (RFC 8555, section 7.5.2). Only a new order tells which authorization the authority would use. The
- * account itself stays, because an operator may go back to its key.
+ * Deactivates the account's valid authorizations for `host` (RFC 8555, section 7.5.2). Otherwise the
+ * account could get certificates for weeks without a new challenge. Creates an order to find each
+ * authorization, because nothing else shows which one the authority would use. The account itself stays
+ * active, because an operator may go back to its key.
  */
 async function withdrawAuthorizations(client: acme.Client, host: string): Promise<void> {
   await client.createAccount({ onlyReturnExisting: true })
@@ -122,7 +129,10 @@ class Ordering {
       await this.#client.createAccount({ termsOfServiceAgreed: true, ...contact })
   }
 
-  /** Checks this host's clock. With a wrong one, each new certificate would seem to be due again. */
+  /**
+   * Throws if the renewal is not yet due by the authority's clock. Then this host's clock is wrong, and
+   * each new certificate would seem to be due again.
+   */
   #checkClock(): void {
     const { replaces, settings } = this.#request
     if (replaces?.authority !== settings.directory) return
@@ -173,7 +183,10 @@ class Ordering {
     }
   }
 
-  /** The arguments are those of lego's provider `exec`, so scripts for lego and Traefik work. */
+  /**
+   * Runs `acme.dns_hook` to add or remove the TXT record of a DNS-01 challenge. The arguments are the
+   * same as for lego's provider `exec`, so scripts for lego and Traefik work.
+   */
   async #runHook(action: 'present' | 'cleanup', value: string): Promise<void> {
     const { host, settings } = this.#request
     if (settings.dns_hook === undefined) throw new OrderError('acme-hook', 'it is not set')
@@ -188,7 +201,7 @@ class Ordering {
     throw new OrderError('acme-refused', detailOf(next.error) ?? `the order is ${next.status}`)
   }
 
-  /** Reads a resource of the authority until it has another status. */
+  /** Polls a resource of the authority, such as an order, until its status differs from `status`. */
   async #waitWhile<T extends { status: string }>(
     status: string,
     read: () => Promise<T | undefined>,
@@ -209,7 +222,10 @@ class Ordering {
   }
 }
 
-/** @returns undefined if the authority refuses the request. @throws all other errors, and rate limits */
+/**
+ * Awaits a request to the authority, and returns undefined if the authority refuses it.
+ * @throws all other errors, also a refusal because of a rate limit
+ */
 function unlessRefused<T>(asking: Promise<T>): Promise<T | undefined> {
   return asking.catch((failure: unknown) => {
     const isRefused = failure instanceof OrderError && failure.problem.code === 'acme-refused'
@@ -225,8 +241,9 @@ function readCa(path: string): Promise<string> {
 }
 
 /**
- * Gives the requests of `acme-client` limits, and turns their errors into an `OrderError`.
- * @returns a function that gives the time in the authority's last answer, in ms since 1970
+ * Limits the time, size and number of the HTTP requests of `acme-client`, and turns their errors into an
+ * `OrderError`.
+ * @returns a function that returns the `Date` header of the authority's last answer, in ms since 1970
  */
 function limitHttp(ca: string | undefined, clock: Clock, signal: AbortSignal) {
   const { interceptors } = acme.axios

@@ -7,10 +7,10 @@ const ADDRESSES_MAX = 16
 const TOKEN = 'muster-self-check'
 
 /**
- * Does what the authority will do: asks port 80 of the host's addresses for the answer to a challenge.
- * Never throws.
- * @returns no problem if one address has the right answer, and none has a wrong one. An address that does
- * not answer is ignored then, because one balancer may be down
+ * Tests the HTTP-01 challenge as the authority will: requests a test challenge from port 80 of each
+ * address of `host`. Never throws.
+ * @returns no problem if at least one address answers correctly, and no address answers wrongly.
+ * Addresses that do not answer are ignored in that case, because one balancer may be down
  */
 export async function selfCheck(
   host: string,
@@ -39,8 +39,8 @@ export async function selfCheck(
 }
 
 /**
- * Asks DNS itself, as the authority does. `dns.lookup` would also read /etc/hosts, and names without an
- * answer would block its threads for all other names.
+ * Resolves the host name with direct DNS queries, as the authority does. `dns.lookup` is not used: it
+ * also reads /etc/hosts, and unanswered lookups would block its threads for all other names.
  * @throws the resolver's error
  */
 async function addressesOf(

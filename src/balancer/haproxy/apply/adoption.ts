@@ -18,17 +18,17 @@ interface AdoptionContext {
 
 /** The state that this node's former agent has left behind. */
 export interface FormerState {
-  /** HAProxy's file, which names the members. */
+  /** The text of HAProxy's file. A comment at the end of each server line has the member's name. */
   readonly text: string
   /** The loaded configuration. If that is unknown, the configuration in the file. */
   readonly loaded: Structure
   /** The servers of a running HAProxy, by `backend/server`. Undefined if no HAProxy runs. */
   readonly servers: ReadonlyMap<string, ObservedServer> | undefined
-  /** Saved by the former agent if it used a user's own template. Not validated yet. */
+  /** The servers that the former agent has saved if it used a user's template. Not validated yet. */
   readonly savedServers: readonly unknown[] | undefined
 }
 
-/** Adds the servers that a former agent has put into HAProxy or its file. */
+/** Adds to the server table the servers that a former agent has left in HAProxy or in its file. */
 export function adoptServers(
   context: AdoptionContext,
   { text, loaded, servers, savedServers = [] }: FormerState,
@@ -41,7 +41,11 @@ export function adoptServers(
   for (const server of savedServers) adoptSaved(context, server)
 }
 
-/** @param key `backend/server` @param observed undefined if HAProxy does not run */
+/**
+ * Adds one server of a former agent to the server table, and records its slot.
+ * @param key `backend/server`
+ * @param observed undefined if HAProxy does not run
+ */
 function adoptServer(
   { table, layout, nowMs }: AdoptionContext,
   key: string,

@@ -18,7 +18,7 @@ const NO_FILES: Attachments = new Map()
 export class AttachedFiles {
   readonly #control: HaproxyControl
   readonly #clock: Clock
-  /** The content that HAProxy last read from the files, or got by commands. */
+  /** The content of the files as HAProxy last loaded it: from the disk, or by runtime commands. */
   #loaded: Attachments | undefined
   #hasNoFiles = false
   #nextCheckMs = Number.NEGATIVE_INFINITY
@@ -28,7 +28,7 @@ export class AttachedFiles {
     this.#clock = clock
   }
 
-  /** The certificates that HAProxy has loaded. Undefined before the first look at its files. */
+  /** The certificates that HAProxy has loaded. Undefined until their files have been read. */
   get certificates(): { path: string; startsAtMs: number; endsAtMs: number }[] | undefined {
     if (this.#loaded === undefined) return this.#hasNoFiles ? [] : undefined
     return [...this.#loaded].flatMap(([path, file]) =>
@@ -37,9 +37,9 @@ export class AttachedFiles {
   }
 
   /**
-   * Returns the files that `config` names: as HAProxy has them now (`attachments`), and as it
-   * should have them (`wantedAttachments`). Both are empty unless a check is due.
-   * @param rereadsFiles true: `wantedAttachments` are read from the disk. false: as last loaded
+   * Returns the content of the files that `config` names, in two versions. `attachments` is what HAProxy
+   * has loaded now. `wantedAttachments` is what it should have. Both are empty unless a check is due.
+   * @param rereadsFiles true: read `wantedAttachments` from the disk. false: use the last loaded content
    */
   async observe(
     config: Structure,
@@ -64,16 +64,15 @@ export class AttachedFiles {
     return { attachments: new Map([...hidden, ...withDigests(shown, loaded)]), wantedAttachments }
   }
 
-  /**
-   * Call this when commands have given HAProxy the `wantedAttachments` that `observe` returned.
-   */
+  /** Records that HAProxy has now loaded the `wantedAttachments` from `observe`, by runtime commands. */
   setLoaded(wantedAttachments: Attachments): void {
     if (wantedAttachments.size > 0) this.#loaded = wantedAttachments // empty if no check was due
   }
 
   /**
-   * Gives HAProxy new content for some files, without a look at the disk or at other files.
-   * @param texts by path. Paths that the configuration does not name are ignored
+   * Gives HAProxy new content for some files, by runtime commands. Does not read the disk, and does not
+   * check other files.
+   * @param texts maps a path to its new content. Paths that the configuration does not name are ignored
    * @returns the commands that were sent. Undefined: the change needs a reload, and nothing was sent
    * @throws RuntimeSocketError, UnknownReplyError
    */
@@ -94,7 +93,9 @@ export class AttachedFiles {
     return commands
   }
 
-  /** Call this when HAProxy has loaded this configuration with all its files. */
+  /**
+   * Reads the files that `config` names, and records their content as loaded. Call it after a reload.
+   */
   async readLoaded(config: Structure): Promise<void> {
     this.#loaded = await readAttachments(references(config))
   }

@@ -14,7 +14,10 @@ export interface ServerTraffic extends Traffic {
   readonly clientAborts: number
   /** How often failed checks or connections have taken the server out. */
   readonly downs: number
-  /** The entries of this server in HAProxy's backends. `long` and `uploads` are the parts of `open` that wait for no answer. */
+  /**
+   * The server's counters in each backend of HAProxy that has it. `open` counts all its sessions. Two
+   * kinds of these sessions are not waiting for an answer: `long` (tunnels and streams) and `uploads`.
+   */
   readonly backends: readonly {
     readonly backend: string
     readonly server: string
@@ -34,20 +37,22 @@ export interface ConnectionSample {
   readonly pools: ReadonlyMap<string, { readonly queued: number }>
 }
 
-/** The sessions of a server in HAProxy that probably keep none of the application's workers. */
+/** The sessions of a server that probably occupy no worker of the application, such as WebSockets. */
 interface Unworked {
   readonly count: number
-  /** Room for those that come until the next sample. */
+  /** The number of further sessions of this kind that are expected before the next sample. */
   readonly expected: number
 }
 
-/** The limit of a server whose backlog of connections has overflowed. */
+/** The temporary connection limit (`slots`) of a server whose listen backlog has overflowed. */
 interface Overflow {
   readonly slots: number
-  /** The most answers a second under this limit. */
+  /**
+   * The server's answers a second when the limit was last raised. The next raise needs a higher rate.
+   */
   readonly bestRate: number
   readonly ageMs: number
-  /** The time for which no request has waited. */
+  /** The time for which the pool's queue has been empty. */
   readonly calmMs: number
 }
 
@@ -55,40 +60,44 @@ type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
 /** The number of failed connections that takes a server out (`error-limit`). */
 const LATE_CONNECTIONS_MIN = 3
-/** Fewer visitors who leave in a sample say nothing about the queue. */
+/** The minimum number of client aborts in one sample that switches a pool's queue to LIFO. */
 const ABORTS_MIN = 3
-/** An overflow ends when no request has waited for this long. */
+/** The limit of an `Overflow` is lifted when the pool's queue has been empty for this long. */
 const OVERFLOW_CALM_MS = 10_000
-/** An overflow also ends after this time, because its limit may be outdated. */
+/** The limit of an `Overflow` is lifted after this time at the latest, because it may be outdated. */
 const OVERFLOW_MS_MAX = 120_000
 
 /**
- * Sets each server's `maxconn` to the requests that it can work on at once. So the others wait in HAProxy, where a
- * new server can take them, and where they are dropped if their visitor leaves.
+ * Sets each server's `maxconn` to the number of requests that the server can work on at once. Further
+ * requests wait in HAProxy's queue. There a new server can take them, and they are dropped if their
+ * visitor leaves.
  *
- * HAProxy also counts sessions that need no worker. So the limit rises with them, each second. Each balancer has the
- * whole limit: with a share, one balancer could not use the slots that the other leaves idle.
+ * `maxconn` also counts sessions that need no worker, such as WebSockets. So their number is added to
+ * the limit, each second. Each balancer uses the whole limit. If the limit were divided, one balancer
+ * could not use the capacity that another balancer leaves idle.
  *
- * A server without slots has no limit, until its backlog of connections overflows. The kernel then drops new ones,
- * so HAProxy would take the server for dead, and the others after it.
+ * A server without a configured limit gets a limit only when its listen backlog overflows. The kernel
+ * then drops new connections. Without a limit, HAProxy would mark this server as down, and then the
+ * other servers.
  *
- * If a request waits in the queue for longer than visitors do, each of them leaves just when his turn has come. The servers then
- * work for nobody, and each abort frees a slot that is still busy. So such a queue serves the newest request first,
- * until it is empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
+ * If the wait in the queue is longer than the visitors' patience, each visitor leaves just when his
+ * request is served. The servers then work for nobody. Each abort also makes HAProxy send another
+ * request to a server that is still busy. So such a queue serves the newest request first, until it is
+ * empty. This is "adaptive LIFO" (Maurer, Fail at Scale, 2015).
  */
 export class ConnectionLimits {
   /** Maps a pool to the `concurrency` of its service. */
   concurrencies: ReadonlyMap<string, number> = new Map()
   /** The pools whose queue must serve the newest request first. */
   lifoPools: readonly string[] = []
-  /** By `backend/server`. */
+  /** The sessions that need no worker, by `backend/server`. */
   #unworked = new Map<string, Unworked>()
   #overflows = new Map<string, Overflow>()
   /** The limits that were sent to the worker with `#workerPid`. */
   readonly #sent = new Map<string, number>()
   #workerPid: number | undefined
 
-  /** @returns true if a limit may have changed */
+  /** Recalculates the limits from a sample of the traffic. @returns true if a limit may have changed */
   sample(
     { spanMs, servers, pools }: ConnectionSample,
     settings: Readonly<Record<string, LimitSettings>>,
@@ -125,9 +134,9 @@ export class ConnectionLimits {
   }
 
   /**
-   * Returns the commands for the limits that HAProxy does not have yet, and counts them as sent. Free slots get their
-   * limit, too. Otherwise a new server would take the whole queue.
-   * @param loaded the worker's file
+   * Returns the `maxconn` commands that HAProxy still needs, and records them as sent. Free slots get a
+   * limit, too. Otherwise a new server in such a slot would take the whole queue at once.
+   * @param loaded the configuration that HAProxy's worker has loaded
    */
   commands(
     workerPid: number | undefined,
@@ -150,13 +159,16 @@ export class ConnectionLimits {
     return commands
   }
 
-  /** Call this if the commands have failed. */
+  /**
+   * Forgets which limits were sent, so that they are sent again. Call it if the commands have failed.
+   */
   forgetSent(): void {
     this.#sent.clear()
   }
 
   /**
-   * In mode tcp, a connection is all that HAProxy sees, so the limit in its file stays as it is.
+   * Returns how many requests a server may work on at once. Undefined if Muster sets no limit. That is
+   * always so in mode tcp, where HAProxy sees only connections. The limit in HAProxy's file then stays.
    * @param name a pool, or `backend/server`
    */
   #slotsOf(name: string, settings: LimitSettings | undefined): number | undefined {
@@ -168,8 +180,9 @@ export class ConnectionLimits {
 }
 
 /**
- * Returns the commands that make HAProxy forget a late check of a server that answers visitors. A check needs a new
- * connection, and can wait in a full backlog for longer than any timeout, while open connections are served.
+ * Returns `health up` commands for servers whose last check has timed out, but that still answer
+ * visitors. Such a server is only busy. A check needs a new connection, which can wait in a full listen
+ * backlog for longer than any timeout. Meanwhile the server still serves its open connections.
  */
 export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand[] {
   return servers
@@ -179,8 +192,9 @@ export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand
 }
 
 /**
- * Lists the `backend/server` whose limits Muster sets. A backend keeps a `maxconn` of the user's own. Without
- * `timeout queue` it gets none, because its requests could wait only for `timeout connect`.
+ * Lists the servers whose `maxconn` Muster sets, as `backend/server`. Skips backends in which the user
+ * has set a `maxconn`. Also skips backends without `timeout queue`, because their queued requests would
+ * already fail after `timeout connect`.
  */
 function serversToLimit(
   loaded: Structure,
@@ -204,8 +218,11 @@ function serversToLimit(
 }
 
 /**
- * A busy server that failed connections have taken out, although it answers, has a full backlog. Its first limit is
- * an estimate. So it rises while requests wait, as long as that brings more answers.
+ * Returns a server's `Overflow` after a sample, or undefined if the server needs no such limit.
+ *
+ * The listen backlog counts as full if failed connections have taken a busy server out, although it
+ * still answers. The first limit is only an estimate. So the limit rises while requests wait in the
+ * queue, as long as each raise brings more answers.
  */
 function overflowAfter(
   before: Overflow | undefined,

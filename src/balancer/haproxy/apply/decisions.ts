@@ -57,11 +57,12 @@ type ObservedServers = Pick<Observation, 'servers' | 'loaded'>
 
 const DRAIN_TIMEOUT_MS = 30_000
 /**
- * Maximum number of removed servers to remember. HAProxy keeps them if it refuses the new file.
+ * Maximum number of removed servers to remember. They are remembered because HAProxy still has them if
+ * it refuses the new file.
  */
 const REMOVED_MAX = 4_096
 
-/** Collects the input for the decisions of `table`: members, HAProxy's servers and probes. */
+/** Gives the `ServerTable` the input for its decisions: members, HAProxy's servers and probe results. */
 export class Decisions {
   readonly table: ServerTable
   readonly detectionListeners: Listeners<DetectionChange>
@@ -75,11 +76,14 @@ export class Decisions {
   joinedAtMs: number | undefined
   readonly #deps: DecisionDeps
   readonly #prober: Prober
-  /** Asks silent and ejected servers for a sign of life. */
+  /** Probes silent and ejected servers for outlier detection, to see whether they still answer. */
   readonly #livenessProber: Prober
   /** Servers that no longer belong to a pool. HAProxy may still have them. */
   readonly #removed = new Map<string, Readonly<Server>>()
-  /** By `backend/server`: the endpoints of members, if the template has given the server another port, or none. */
+  /**
+   * Maps `backend/server` to the `ip:port`s that members announce for it. Has only the servers to which
+   * the template has given another port, or no port.
+   */
   readonly #endpointsByServer = new Map<string, readonly string[]>()
   #layout: Layout
   /** Something has happened that may change the last decision. */
@@ -130,8 +134,9 @@ export class Decisions {
   }
 
   /**
-   * Some servers are on the user's own lines. While their member stops, they stay drained. When it has
-   * left, HAProxy's checks decide about them again.
+   * Marks static servers as removed when their member has left, so that HAProxy's checks decide about
+   * them again. A static server has a fixed line in the user's template. It stays drained while its
+   * member is stopping.
    */
   #freeStaticServers(servers: readonly WantedServer[]): void {
     const staticServers = this.#layout.staticServers()
@@ -170,7 +175,9 @@ export class Decisions {
     return hasNews
   }
 
-  /** The IP addresses of the servers that leave. The next decision needs their `show stat`. */
+  /**
+   * The IP addresses of the leaving servers. The next decision needs their sessions from `show stat`.
+   */
   get needsStatistics(): ReadonlySet<string> {
     const isLeaving = ({ liveness, drainingSinceMs }: Server) =>
       liveness === 'left' || liveness === 'unlisted' || drainingSinceMs !== undefined
@@ -183,7 +190,10 @@ export class Decisions {
     return this.#isStale || this.needsStatistics.size > 0
   }
 
-  /** @returns undefined as long as it is unknown which servers belong to members */
+  /**
+   * Updates the table from HAProxy's servers, and decides about all servers.
+   * @returns undefined as long as it is unknown which servers belong to members
+   */
   decide(observed: ObservedServers): Decided | undefined {
     this.#isStale = false
     this.#observe(observed)
@@ -223,7 +233,11 @@ export class Decisions {
     this.#removed.clear()
   }
 
-  /** @param server such as `web/app-1` @returns undefined if its address in HAProxy says whose it is */
+  /**
+   * Returns the `ip:port`s that members announce for a server to which the template has given another
+   * port, or no port. Undefined for all other servers.
+   * @param server such as `web/app-1`
+   */
   endpointsOf(server: string): readonly string[] | undefined {
     return this.#endpointsByServer.get(server)
   }
@@ -325,7 +339,7 @@ export class Decisions {
     }
   }
 
-  /** Probes new servers, and those of failed members if HAProxy does not check them. */
+  /** Probes new servers. Also probes the servers of failed members, if HAProxy does not check them. */
   #updateProbes(): void {
     const targets = new Map<string, ProbeTarget>()
     for (const { key, wanted, isProven, decision, liveness, uncheckedAddress } of this.table.all()) {
@@ -369,8 +383,8 @@ function checkChangeOf({ wanted, endpoint, observed }: Server): CheckChange {
 
 const PROBE_TIMEOUT_MS = 1_000
 /**
- * The time limit for a probe. It is long, because a probe waits behind the requests of a busy server, and a
- * new one would begin at the end of the queue.
+ * The timeout of a probe for outlier detection. It is long, because a probe waits behind the requests of
+ * a busy server. After a timeout, the next probe would start at the end of the server's queue again.
  */
 const LIVENESS_TIMEOUT_MS = 30_000
 /** The limit of concurrent probes. If thousands run at the same time, most of them time out. */
@@ -388,7 +402,10 @@ interface ProbedServer {
 
 interface ProbeOwner {
   readonly timeoutMs: number
-  /** Tells whether a probe is still needed. Otherwise 5,000 new servers would be probed each second, and their decision would not get its turn. */
+  /**
+   * Tells whether a probe is still needed. Without this test, 5,000 new servers would be probed again
+   * each second, and that load would delay the decision about them.
+   */
   isNeeded(key: string): boolean
   onResult(key: string, result: ProbeResult): void
 }

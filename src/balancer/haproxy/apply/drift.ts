@@ -27,24 +27,31 @@ export interface DriftReport {
 interface ReviewedChange {
   /** Muster's next change. It does not undo the foreign changes that stay. */
   readonly change: Change
-  /** True if a foreign change of HAProxy's file or of its loaded configuration stays. */
+  /**
+   * True if Muster leaves a foreign change of HAProxy's file, or of the loaded configuration, in place.
+   */
   readonly keepsFile: boolean
-  /** The time of the next review of the foreign changes that stay, in ms of the clock. It may be infinite. */
+  /**
+   * The time at which the tolerated foreign changes are reviewed again, in ms of the clock. May be
+   * infinite.
+   */
   readonly recheckAtMs: number
 }
 
 const FILE = "HAProxy's file"
-/** The subject if somebody else has loaded another configuration. */
+/** The `what` of a `DriftReport` if somebody else has loaded another configuration into HAProxy. */
 const CONFIGURATION = "HAProxy's configuration"
 
-/** After this many restores in a row, a subject is not restored for a while. */
+/** After this many restores in a row, Muster pauses restoring a subject, such as a server or a file. */
 const RESTORES_IN_A_ROW = 3
 /**
- * The count returns to 0 after this time without a restore, or `PAUSE.maxMs` if there was a
- * pause.
+ * The count of restores in a row is reset after this time without a restore. If the subject has already
+ * had a pause, the reset takes `PAUSE.maxMs` instead.
  */
 const RESET_AFTER_MS = 60_000
-/** The first pause without restores of a subject. Each further pause is twice as long. */
+/**
+ * The length of a pause in which Muster does not restore a subject. Each further pause is twice as long.
+ */
 const PAUSE = { minMs: 60_000, maxMs: 30 * 60_000 }
 /** The time between two reviews of changes that are kept. */
 const REVIEW_SPACING_MS = 10_000
@@ -71,7 +78,9 @@ export class Drift {
   readonly #log: Log
   /** The recent restores of each subject. */
   readonly #restores = new Map<string, Restores>()
-  /** The wanted state (`targetOf`) of each subject whose foreign change is kept. */
+  /**
+   * Maps each subject with a kept foreign change to the state that Muster wanted for it (`targetOf`).
+   */
   readonly #kept = new Map<string, string>()
 
   constructor(log: Log) {
@@ -116,7 +125,9 @@ export class Drift {
     this.#kept.clear()
   }
 
-  /** Forgets kept changes that Muster undoes now, because the wanted state or policy is new. */
+  /**
+   * Stops keeping a foreign change if the wanted state or the policy has changed. Muster then undoes it.
+   */
   #forgetOldTargets(planned: Change, policy: Policy): void {
     for (const [subject, target] of this.#kept) {
       if (policy === 'adopt' && targetOf(planned, subject) === target) continue
@@ -129,8 +140,8 @@ export class Drift {
   }
 
   /**
-   * Counts a restore if it is allowed now. Otherwise returns when to review again, ms of the
-   * clock.
+   * Decides whether a foreign change may be undone now. If so, counts the restore and returns undefined.
+   * Otherwise returns the time of the next review, in ms of the clock.
    */
   #nextReviewMs(subject: string, policy: Policy, nowMs: number): number | undefined {
     if (policy === 'adopt') return nowMs + REVIEW_SPACING_MS
@@ -152,7 +163,7 @@ export class Drift {
     return restores.pauseUntilMs
   }
 
-  /** Reports a foreign change, but only once if Muster does not undo it. */
+  /** Reports a foreign change. A change that stays in place is reported only once. */
   #report(
     subject: string,
     member: string | undefined,

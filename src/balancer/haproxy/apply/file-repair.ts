@@ -37,6 +37,7 @@ export class FileRepair {
   }
 
   /**
+   * Checks HAProxy's file, and replaces it if HAProxy cannot start with it.
    * @param isStartOverdue HAProxy has been down for longer than a start takes
    * @param renderFile makes a new file for all known servers
    * @returns an error message if HAProxy accepts no file; undefined if HAProxy may start

@@ -23,7 +23,8 @@ interface PassLoopDeps {
 const PASS_AT_LEAST_EVERY_MS = 1_000
 const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
- * After this many failed passes, Muster considers HAProxy down. A restart (0.6 s) causes fewer.
+ * After this many failed passes, Muster considers HAProxy down. Fewer passes fail during a normal
+ * restart (0.6 s).
  */
 const FAILURES_UNTIL_DOWN = 5
 
@@ -32,7 +33,7 @@ const FAILURES_UNTIL_DOWN = 5
  * follows. After a failed pass, the loop repairs HAProxy's socket or file, and tries again with backoff.
  */
 export class PassLoop {
-  /** Undefined if the last pass has succeeded. */
+  /** The error of the last pass. Undefined if that pass has succeeded. */
   lastFailure: unknown
   /** True if HAProxy has been down for longer than a restart takes. Its file may be broken. */
   isHaproxyDown = false

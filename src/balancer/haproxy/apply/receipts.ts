@@ -57,11 +57,11 @@ export interface Receipt extends Author {
 const COMMANDS_MAX = 500
 const CAUSES_MAX = 32
 
-/** Issues receipts. Each has the causes and the changed servers since the previous receipt. */
+/** Issues receipts. Each receipt lists the causes and the changed servers since the previous receipt. */
 export class ReceiptLog {
   readonly #clock: Clock
   readonly #onReceipt: (receipt: Receipt) => void
-  /** The servers at the last receipt. */
+  /** The state of the servers when the last receipt was issued. */
   #serversBefore: readonly Readonly<Server>[] = []
   /** Causes since the last receipt, or since the last pass that found nothing to do. */
   #newCauses: PassCause[] = []
@@ -85,8 +85,8 @@ export class ReceiptLog {
   }
 
   /**
-   * Call this when the servers' states have been decided. All causes so far belong to the
-   * decision.
+   * Assigns all causes so far to the current decision. Call it when the servers' states have been
+   * decided.
    */
   markDecided(): void {
     this.#decidedCount = this.#newCauses.length
@@ -96,7 +96,9 @@ export class ReceiptLog {
     this.#serversBefore = servers
   }
 
-  /** Call this when the last decision was carried out or changed nothing. */
+  /**
+   * Drops the causes of the last decision. Call it when that decision was applied, or changed nothing.
+   */
   forgetCausesOfDecision(): void {
     this.#newCauses.splice(0, this.#decidedCount)
     this.#decidedCount = 0
@@ -107,7 +109,7 @@ export class ReceiptLog {
     this.#postponed = [...new Set([...this.#postponed, ...causes])].slice(0, CAUSES_MAX)
   }
 
-  /** Call this when the reload was made, or is no longer needed. */
+  /** Drops the causes that waited for a reload. Call it when the reload is done, or no longer needed. */
   clearPostponed(): void {
     this.#postponed = []
   }

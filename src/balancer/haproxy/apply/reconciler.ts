@@ -45,7 +45,7 @@ interface ReconcilerDeps extends DecisionDeps {
 
 /** An order to put another configuration in force. */
 export interface Order extends Author {
-  /** The `id` of the approved preview. Any other change is refused. */
+  /** The `id` of the `Preview` that the operator has approved. A change with another id is refused. */
   readonly expected?: string | undefined
   /** Reload even if nothing differs. */
   readonly reload?: boolean | undefined
@@ -64,7 +64,7 @@ export interface Preview {
   readonly after: string
   /** HAProxy's error message if it would refuse the file. */
   readonly refusal?: string | undefined
-  /** A mistake in the new file that HAProxy accepts. */
+  /** A warning about a mistake in the new file, although HAProxy would accept the file. */
   readonly warning?: string | undefined
 }
 
@@ -77,7 +77,10 @@ interface Job {
 
 /** Returned if no pass is due until something happens. */
 const NEVER = Number.POSITIVE_INFINITY
-/** The pause after commands until a pass checks their effect. Doubles if that pass sends more. */
+/**
+ * The delay until a follow-up pass checks the effect of sent commands. It doubles each time that the
+ * follow-up pass sends more commands.
+ */
 const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
 const RELOAD_SPACING_MS = 1_000
 /** The shortest time between two reloads that an unknown reply causes. */
@@ -114,7 +117,9 @@ export class Reconciler {
   readonly #deps: ReconcilerDeps
   readonly #receipts: ReceiptLog
   #lastObserved: Observation | undefined
-  /** HAProxy has all that was decided. If nothing changes, the next pass only observes. */
+  /**
+   * True if all decisions have been applied to HAProxy. If nothing changes, the next pass only observes.
+   */
   #isAllApplied = false
   /** The last completed change, to tell whether somebody else has changed HAProxy since. */
   #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
@@ -143,7 +148,10 @@ export class Reconciler {
     this.decisions.setServers(servers, members)
   }
 
-  /** Takes the traffic of the last second. @returns true if a pass should follow at once */
+  /**
+   * Updates the connection limits and the outlier detection with the traffic of the last second.
+   * @returns true if a pass should follow at once
+   */
   sample(sample: ConnectionSample): boolean {
     const hasNewLimits = this.limits.sample(sample, this.layout.config.pools)
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined) // the next sample tries again
@@ -199,7 +207,10 @@ export class Reconciler {
     return Math.min(nextPassMs, followUpAtMs)
   }
 
-  /** Limits change each second, so they get no receipts. */
+  /**
+   * Sends the servers' new `maxconn` to HAProxy. These limits change each second, so they get no
+   * receipts.
+   */
   async #sendLimits({ workerPid, loaded }: Observation): Promise<void> {
     const commands = this.limits.commands(workerPid, loaded, this.layout.config.pools)
     await this.#deps.control.send(commands).catch((failure: unknown) => {
@@ -221,7 +232,9 @@ export class Reconciler {
     return { workerPid, servers, loaded, takesPayload, ...attached, file }
   }
 
-  /** @returns undefined while no server may be changed */
+  /**
+   * Decides about all servers. @returns undefined while it is unknown which servers belong to members
+   */
   #decide(observed: Observation): Decided | undefined {
     this.#isAllApplied = false
     const decided = this.decisions.decide(observed)
@@ -285,7 +298,8 @@ export class Reconciler {
   }
 
   /**
-   * Finds the causes of a change. If nothing new is wanted, somebody else has caused it.
+   * Finds the causes of a planned change. If Muster's wanted state is the same as before, the plan only
+   * corrects what somebody else has done.
    * @returns `isAltered`: somebody else has changed HAProxy's servers or configuration
    */
   #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
@@ -404,7 +418,11 @@ export class Reconciler {
     return file !== undefined && file !== this.#deps.control.fileText
   }
 
-  /** Ignores the `disabled` of servers that are down: `file` has it, `text` does not. */
+  /**
+   * Tells whether a change alters HAProxy's file. It does not count if the only difference is the
+   * `disabled` that Muster adds to servers that are down. `file` has these additions, and `text` does
+   * not.
+   */
   #changesFile({ text, file }: Change, observed: Observation): boolean {
     if (observed.file === file) return false
     const isGoneOrEdited = observed.file === undefined || this.#isEdited(observed)
@@ -559,9 +577,9 @@ function notWritten(file: string, reason: string): HaproxyProblem {
 }
 
 /**
- * Returns the time until the next attempt, ms. HAProxy may accept a refused configuration later,
- * for example when a port is free again. Failed reloads are repeated least often, because each
- * one makes HAProxy refuse connections for 2 s.
+ * Returns the delay until a failed configuration is tried again, ms. HAProxy may accept a refused
+ * configuration later, for example when a port is free again. Failed reloads are repeated least often,
+ * because each one makes HAProxy refuse connections for 2 s.
  */
 function retryMsAfter(failure: unknown): number {
   if (failure instanceof ReloadFailedError) return 60_000

@@ -11,18 +11,20 @@ export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'con
   /** The directory for HAProxy's sockets. It must be short: socket paths have a limit. */
   readonly runDir: string
   readonly node: { readonly name: string; readonly ip: string }
-  /** The files that the agent keeps for `tls.hosts`. */
+  /**
+   * The certificates for `tls.hosts`, and the map for ACME challenges. The agent maintains these files.
+   */
   readonly acme?: AcmeFiles | undefined
   /** True if this balancer shares an address. Then a hash must choose the same server on all balancers. */
   readonly sharesAddress?: boolean | undefined
   /** The setting `dashboard.host`. */
   readonly dashboardHost?: string | undefined
   /**
-   * The user that handles requests, and the chroot. Undefined: HAProxy's workers run as the agent's user, because
-   * this agent cannot change that. Set by the balancer itself.
+   * The user that HAProxy's workers run as, in a chroot. Undefined if this agent cannot switch the user.
+   * The workers then run as the agent's user. `startBalancer` sets this field.
    */
   readonly workerUser?: WorkerUser | undefined
-  /** True if this host can listen on IPv6. Set by the balancer itself. */
+  /** True if this host can listen on IPv6. `startBalancer` sets this field. */
   readonly hasIpv6?: boolean | undefined
   /** Minimum time between two reloads, ms. Changes within it share one reload. Default 1000. */
   readonly reloadSpacingMs?: number
@@ -31,11 +33,17 @@ export interface BalancerConfig extends Omit<BalancerSettings, 'template' | 'con
 export interface AcmeFiles {
   /** Maps each host name to its PEM file. */
   readonly certificates: ReadonlyMap<string, string>
-  /** A map file. Its key `thumbprint` has the end of each answer to a challenge. */
+  /**
+   * The path of a map file for HAProxy. Its key `thumbprint` has the ACME account's thumbprint, which is
+   * the end of each answer to a challenge.
+   */
   readonly accountMap: string
 }
 
-/** Begins the comment on each line of HAProxy's file that is from this setting. */
+/**
+ * The name of the setting for the user's own lines. In HAProxy's file, each of these lines ends in a
+ * comment that begins with this name.
+ */
 export const EXTRA = 'balancer.extra'
 
 /** The ids of the user and the group `haproxy`. */
@@ -45,17 +53,21 @@ export interface WorkerUser {
 }
 
 /**
- * Attempts after a failed connection. The server has seen nothing of the request. HAProxy takes a server out after
- * three failures, and `leastconn` prefers the dead. So this is enough for ten servers that die together.
+ * The number of retries after failed connections. They are safe, because the server has not seen the
+ * request. HAProxy takes a server out after three failures, and until then `leastconn` prefers dead
+ * servers. So this number is enough for ten servers that die together.
  */
 const CONNECT_RETRIES = 30
 
-/** Returns HAProxy's `retries`. `muster_watch` limits how many of them a server can execute. */
+/**
+ * Returns the value of HAProxy's `retries`. The Lua action `muster_watch` sets a lower limit for the
+ * attempts that reach a server.
+ */
 export function retriesOf({ retries, mode }: PoolSettings): number {
   return CONNECT_RETRIES + (mode === 'tcp' ? 0 : retries.attempts)
 }
 
-/** Returns the values of `retry-on` for a backend whose requests may be repeated this often. */
+/** Returns the values of `retry-on` for a backend whose requests may be repeated `repeatsMax` times. */
 export function retryOnOf({ hold }: PoolSettings, repeatsMax: number): string {
   const afterDeath = repeatsMax === 0 ? '' : ' empty-response'
   const afterWait = hold.time === 0 ? '' : ' 425' // the request queue's answer when a server is up again
@@ -63,18 +75,25 @@ export function retryOnOf({ hold }: PoolSettings, repeatsMax: number): string {
 }
 
 /**
- * Under load, `leastconn` of HAProxy 3.2 sometimes overlooks a server that another thread is moving, and queues the
- * request. Only a server with a `maxconn` takes requests from the queue. Without one, about 1 of 2,000 got a 503.
- * The sum for 20,000 servers must stay below `ONLY_QUEUE_CONNECTIONS`.
+ * A `maxconn` so high that a server never reaches it. The sum for 20,000 servers must stay below
+ * `ONLY_QUEUE_CONNECTIONS`.
  *
- * `slowstart` would lower any `maxconn` to 1 at first. So such a pool takes the less busy of two random servers.
+ * It works around a fault of HAProxy 3.2. Under load, `leastconn` sometimes overlooks a server that
+ * another thread is moving, and queues the request. Only a server with a `maxconn` takes requests from
+ * the queue. Without a `maxconn`, about 1 of 2,000 requests got a 503.
+ *
+ * `slowstart` would lower any `maxconn` to 1 at first. So a pool with `slowstart` uses `random(2)`
+ * instead, which takes the less busy of two random servers.
  */
 export const HIGH_MAXCONN = 49_000
 
-/** The `maxconn` of the queue. HAProxy adds it to `be_conn_free` only while no other server is up. */
+/**
+ * The `maxconn` of the backup server `muster_queue`. HAProxy adds it to `be_conn_free` only while no
+ * other server is up. So a very high `be_conn_free` shows that only the queue is up.
+ */
 export const QUEUE_MAXCONN = 2_000_000_000
 export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
-/** HAProxy can repeat only requests below 15 KiB. This leaves 1 KiB for headers that it adds. */
+/** The size limit of a repeatable request: HAProxy's 15 KiB, less 1 KiB for the headers that it adds. */
 export const REPEATABLE_BYTES_MAX = 14 * 1024
 
 /**
@@ -93,8 +112,9 @@ export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: 
 }
 
 /**
- * Returns the request that asks a silent server for a sign of life. An open port is none, because the kernel accepts
- * connections for a process that hangs. A server that expects TLS, HTTP/2 or the PROXY protocol reacts with an error.
+ * Returns the HTTP probe that tests whether a silent server still reacts. A TCP probe is not enough,
+ * because the kernel accepts connections even for a process that hangs. A server that expects TLS,
+ * HTTP/2 or the PROXY protocol answers with an error, which is a reaction, too.
  */
 export function livenessProbeOf({ check }: PoolSettings, { ip, port }: Address): ProbeTarget {
   const path = (check.port === null ? check.http : null) ?? '/'
@@ -106,12 +126,18 @@ export function hashes({ balance }: PoolSettings): boolean {
   return /^(?:source|uri|url_param|hdr|hash|rdp-cookie)/.test(balance)
 }
 
-/** Returns how long HAProxy waits for the answer to a check. Outlier detection tells a busy server from a hung one. */
+/**
+ * Returns the timeout of HAProxy's checks, ms. With outlier detection it is long, so that a busy server
+ * stays up. Outlier detection then finds the servers that really hang.
+ */
 export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number {
   return mode === 'http' && outliers ? Math.max(check.timeout, LATE_CHECK_MS) : check.timeout
 }
 
-/** The time limit for a check that waits behind the requests of a busy server. After this time, visitors have left, too. */
+/**
+ * The timeout of checks in a pool with outlier detection. A check can wait behind the requests of a busy
+ * server. Visitors do not wait longer than this either.
+ */
 const LATE_CHECK_MS = 30_000
 
 /** Returns false if the agent's probe may be less strict than HAProxy's checks. */
@@ -124,7 +150,10 @@ export function speaksPlainHttp({ protocol, server_tls, send_proxy }: PoolSettin
   return protocol === 'h1' && server_tls === null && send_proxy === null
 }
 
-/** Returns the path of a pool's queue. If it is too long, a hash replaces the pool's name. */
+/**
+ * Returns the socket path of a pool's request queue. If the path is too long, a hash replaces the pool's
+ * name.
+ */
 export function queuePath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: string): string {
   const directory = workerSocketDirectory({ runDir })
   const path = `${directory}/queue.${pool}.sock`
@@ -132,7 +161,10 @@ export function queuePath({ runDir }: Pick<BalancerConfig, 'runDir'>, pool: stri
   return isShort ? path : `${directory}/queue.${fnv1a(pool).toString(36)}`
 }
 
-/** Returns for example `web.in` if there is also a pool `web`. HAProxy 3.3 refuses equal names. */
+/**
+ * Returns a frontend's name in HAProxy's file. The frontend `web` becomes `web.in` if there is also a
+ * pool `web`, because HAProxy 3.3 refuses equal names.
+ */
 export function frontendNameOf(name: string, { pools }: Pick<BalancerConfig, 'pools'>): string {
   return Object.hasOwn(pools, name) ? `${name}.in` : name
 }
@@ -145,7 +177,10 @@ export function dashboardPath(config: Pick<BalancerConfig, 'runDir'>): string {
   return `${workerSocketDirectory(config)}/dashboard.sock`
 }
 
-/** Returns for example `https://ops.example.org:8443`. The port is that of the first frontend with TLS. */
+/**
+ * Returns the dashboard's origin, for example `https://ops.example.org:8443`. The port comes from the
+ * frontend that has `host` in its `tls.hosts`, or else from the first HTTP frontend with TLS.
+ */
 export function dashboardOrigin(
   host: string,
   { frontends }: Pick<BalancerSettings, 'frontends'>,
@@ -161,7 +196,7 @@ export function httpsPortOf(frontend: FrontendSettings | undefined): string {
   return port === '443' ? '' : `:${port}`
 }
 
-/** The file with Muster's actions for HAProxy. */
+/** Returns the path of Muster's Lua script for HAProxy. */
 export function luaPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/haproxy.lua`
 }
@@ -177,14 +212,16 @@ export function chrootOf({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
 }
 
 /**
- * The directory of the sockets that HAProxy's workers connect to. It has this path inside the
- * chroot, too.
+ * The directory of the sockets that HAProxy's workers connect to. The same path is valid inside and
+ * outside the chroot.
  */
 export function workerSocketDirectory({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/haproxy`
 }
 
-/** Linux allows 108 bytes. HAProxy adds a suffix while it binds. */
+/**
+ * The length limit of a socket's path. Linux allows 108 bytes, but HAProxy adds a suffix while it binds.
+ */
 export const SOCKET_PATH_BYTES_MAX = 96
 
 /** @throws BalancerConfigError if `runDir` is too long, or has a character HAProxy refuses */
@@ -196,7 +233,7 @@ export function assertRunDir({ runDir }: BalancerConfig): void {
     throw new BalancerConfigError('run_dir: takes only A-Z a-z 0-9 _ . / @ + : - on a balancer')
 }
 
-/** HAProxy creates `peers` only if a pool has a stick table. */
+/** Returns the paths of HAProxy's sockets. HAProxy creates `peers` only if a pool has a stick table. */
 export function socketPaths({ runDir }: Pick<BalancerConfig, 'runDir'>) {
   return {
     admin: `${runDir}/haproxy.sock`,
@@ -234,7 +271,10 @@ export function crtOptions(paths: readonly string[]): string {
   return paths.map(path => ` crt ${path}`).join('')
 }
 
-/** Adds parameters before the user's own. If both set the same one, HAProxy uses the user's. */
+/**
+ * Inserts parameters into a `bind` line, before the user's parameters. If a parameter then appears
+ * twice, HAProxy uses the user's value.
+ */
 function withParameters(bind: string, parameters: string): string {
   const [address = '', ...own] = bind.split(' ')
   return [`${address}${parameters}`, ...own].join(' ')

@@ -217,7 +217,10 @@ const publicHost = line
     'takes a name such as www.example.org or *.example.org, without https:// and in ASCII',
   )
   .transform(name => name.toLowerCase())
-/** HAProxy takes 64 words in a line. Each certificate needs two of the `bind` line. */
+/**
+ * The limit of certificates of one frontend. HAProxy allows 64 words in a line, and each certificate
+ * adds two words to the `bind` line.
+ */
 const CERTIFICATES_MAX = 25
 
 const routeSettings = settings({
@@ -306,7 +309,10 @@ const network = z.union(
   'takes an address or a network, such as 10.0.0.0/8',
 )
 
-/** The keys of the section `balancer` that are about HAProxy. `config` adds those of other modules. */
+/**
+ * The keys of the section `balancer` that are about HAProxy. The module `config` adds the keys of other
+ * modules.
+ */
 export const BALANCER_KEYS = {
   template: z
     .union([z.enum(['slots', 'named']), path])
@@ -468,7 +474,10 @@ function modesOf({ pools = {}, frontends = {} }: Given): Map<string, Mode> {
 
 type GivenFrontend = z.output<typeof frontend>
 
-/** Completes a frontend that has only `tls.hosts`. The authority checks the names on port 80. */
+/**
+ * Gives each frontend with `tls.hosts` a default `bind` (`:80`) and a default pool. Port 80 is needed
+ * because the certificate authority validates the host names there.
+ */
 function withHttpsDefaults(
   frontends: Readonly<Record<string, GivenFrontend>>,
   firstPool: string,
@@ -574,7 +583,8 @@ function completeFrontend(
 const HOUR_MS = 3_600_000
 const HOLD_MS_MAX = 600_000
 /**
- * `hold.time` is at least this much below `timeouts.server`, after which HAProxy ends a request.
+ * The minimum gap between `hold.time` and the longer `timeouts.server`. A waiting request must get its
+ * answer before HAProxy ends it at `timeouts.server`.
  */
 export const HOLD_SPARE_MS = 500
 

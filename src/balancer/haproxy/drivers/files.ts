@@ -32,7 +32,10 @@ import {
 } from '../file/attachments.ts'
 import { LUA_SCRIPT } from '../file/lua.ts'
 
-/** Larger files are compared by their beginning, their size and their modification time. */
+/**
+ * The most bytes that are read of a file. A larger file is compared by this part, its size and its
+ * mtime.
+ */
 const BYTES_MAX = 4 << 20
 const CERTIFICATES_PER_DIRECTORY_MAX = 256
 
@@ -76,7 +79,10 @@ async function textOf(file: FileHandle): Promise<string> {
   )
 }
 
-/** Reads a file that HAProxy's configuration refers to. Kind `other`: only a reload can apply a change of it. */
+/**
+ * Parses the text of a file that HAProxy's configuration names. The result has the kind `other` if only
+ * a reload can apply a change of the file.
+ */
 export function attachmentOf(kind: Reference['kind'], text: string): Attachment {
   const other: Attachment = { kind: 'other', digest: digestOf(text) }
   const isCut = text.length > BYTES_MAX // `textOf` has added a line
@@ -99,7 +105,7 @@ function certificateOf(pem: string): Attachment | undefined {
   }
 }
 
-/** Matches the blocks that HAProxy reads. There may be other text between them. */
+/** Matches the PEM blocks of a certificate file. HAProxy ignores the text between them. */
 const BLOCK = /-----BEGIN [A-Z0-9 ]+-----.*?-----END [A-Z0-9 ]+-----/gs
 const CERTIFICATE = /^-----BEGIN (?:X509 |TRUSTED )?CERTIFICATE-----/
 
@@ -123,7 +129,10 @@ export async function makeDirectories(runDir: string, configPath: string): Promi
   await Promise.all([makeRunFiles(runDir), mkdir(dirname(configPath), { recursive: true })])
 }
 
-/** Makes the files without which HAProxy can neither start nor reload. @throws the system's error */
+/**
+ * Creates the chroot and the Lua script. HAProxy needs both to start or reload.
+ * @throws the system's error
+ */
 export async function makeRunFiles(runDir: string): Promise<void> {
   await makeChroot(runDir)
   const path = luaPath({ runDir })
@@ -154,8 +163,8 @@ async function makeChroot(runDir: string): Promise<void> {
 }
 
 /**
- * Makes HAProxy's `log /dev/log` work in the chroot. That needs a hard link, so it fails silently if
- * the socket is on another file system. systemd's is in /run, as the chroot is.
+ * Makes HAProxy's `log /dev/log` work in the chroot. That needs a hard link, so it fails silently if the
+ * socket is on another file system. With systemd, both the socket and the chroot are in /run.
  */
 export async function linkSyslog(chroot: string, socket = '/dev/log'): Promise<void> {
   const path = join(chroot, 'dev/log')

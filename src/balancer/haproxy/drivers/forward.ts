@@ -23,8 +23,8 @@ export interface ForwardLimits {
 export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 
 /**
- * HAProxy sends its worker's pid in this header to the `RequestQueue`, where requests wait for a server. In
- * an answer of the queue, the header tells HAProxy to show its page for "not available".
+ * The header between HAProxy and the `RequestQueue`, where requests wait for a server. In a request, it
+ * has the pid of HAProxy's worker. In an answer, it makes HAProxy show its own 503 page.
  */
 export const WORKER_PID_HEADER = 'x-muster-queue'
 
@@ -111,7 +111,9 @@ function requestHeaders(request: IncomingMessage, body: Buffer): string[] {
   return [...headers, 'connection', 'close']
 }
 
-/** Returns names and values in turn, without hop-by-hop headers and without `removed`. */
+/**
+ * Returns the headers as a flat list (name, value, name, …), without hop-by-hop and `removed` headers.
+ */
 function endToEnd({ rawHeaders, headers }: IncomingMessage, removed: readonly string[]): string[] {
   const namedInConnection = (headers.connection ?? '').split(',').map(name => name.trim().toLowerCase())
   // A visitor must not remove what HAProxy has said about him.

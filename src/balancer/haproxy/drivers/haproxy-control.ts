@@ -53,7 +53,7 @@ export class HaproxyControl {
   loadedFileError: string | undefined
   /** True if a text of several lines, such as a certificate, can follow a command. */
   takesPayload = false
-  /** The oldest last. */
+  /** The workers from before a reload, the oldest last. */
   oldWorkers: readonly OldWorker[] = []
   readonly totals: RunningTotals
   readonly #haproxy: Haproxy
@@ -62,7 +62,7 @@ export class HaproxyControl {
   readonly #log: Log
   /** HAProxy's file as it was last seen on the disk, with edits by others. */
   #textOnDisk: string | undefined
-  /** Undefined if it is unknown what the worker has loaded. */
+  /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: Structure | undefined
   #nextWorkerCheckMs = 0
   #nextRecreateMs = 0
@@ -102,9 +102,9 @@ export class HaproxyControl {
   }
 
   /**
-   * Asks the worker for its servers. If somebody else has reloaded or restarted HAProxy, also
-   * finds out what the new worker has loaded.
-   * @param withStatistics of all servers, or at least of those with these IP addresses
+   * Asks the worker for its servers. If somebody else has reloaded or restarted HAProxy, also finds out
+   * what the new worker has loaded.
+   * @param withStatistics the IP addresses of the servers whose `sessions` are needed, too
    * @throws RuntimeSocketError
    */
   async observe(
@@ -141,7 +141,10 @@ export class HaproxyControl {
     })
   }
 
-  /** Marks these pools in the current worker. Can be called at any time. @throws RuntimeSocketError */
+  /**
+   * Sets a `PoolMark` for these pools in the current worker. Can be called at any time.
+   * @throws RuntimeSocketError
+   */
   async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
     if (pools.length === 0) return
     const lines = ['experimental-mode on', ...pools.map(pool => markCommand(mark, pool))] // version 2.6 needs it for `set var`
@@ -249,7 +252,10 @@ export class HaproxyControl {
     await assertBindable(wanted, current)
   }
 
-  /** Call this when commands have given the worker this configuration. */
+  /**
+   * Records the worker's configuration. Call it when runtime commands have put that configuration in
+   * force.
+   */
   setLoaded(structure: Structure): void {
     this.#loaded = structure
   }
@@ -340,7 +346,10 @@ export class HaproxyControl {
     this.loadedFileError = await failureOf(writing)
   }
 
-  /** Tells whether the worker listens on the admin socket. If not, an old worker may do so. */
+  /**
+   * Tells whether the worker listens on the admin socket. If it does not, an old worker may still answer
+   * there.
+   */
   #hasSocket(): boolean {
     const line = `stats socket ${this.#paths.admin}`
     return this.loaded.some(({ lines }) =>

@@ -71,7 +71,10 @@ async function versionOf(path: string): Promise<Haproxy> {
   return { path, version }
 }
 
-/** Saves the text as `<path>.refused` if HAProxy refuses it. @throws ConfigRefusedError */
+/**
+ * Checks a configuration with `haproxy -c`. If HAProxy refuses the text, saves it as `<path>.refused`.
+ * @throws ConfigRefusedError
+ */
 export async function assertAccepted(haproxy: Haproxy, path: string, text: string): Promise<void> {
   const refused = `${path}.refused`
   const message = await checkConfig(haproxy, `${path}.new`, text, refused)
@@ -81,6 +84,7 @@ export async function assertAccepted(haproxy: Haproxy, path: string, text: strin
 }
 
 /**
+ * Checks the text of a configuration with `haproxy -c`.
  * @param path a temporary file for the text
  * @param name the name of the file in HAProxy's error message
  * @returns the error message if HAProxy refuses the text
@@ -107,7 +111,10 @@ export async function checkFile(haproxy: Haproxy, path: string): Promise<string 
   return exitCode === 0 ? undefined : output
 }
 
-/** Adds the setting to each error in a line of `balancer.extra`. The line has it as a comment. */
+/**
+ * Adds the name of the setting to each error about a line from `balancer.extra`. The name comes from the
+ * comment at the end of that line.
+ */
 function withSettings(message: string, text: string): string {
   const lines = text.split('\n')
   return message.replace(/\[[^\]\n]+:(\d+)\]/g, (place, number: string) => {
@@ -229,9 +236,9 @@ export interface OldWorker {
 }
 
 /**
- * Ends the oldest old workers by SIGTERM if there are more than `max`, because they do not learn
- * of changes, and continue to use removed servers. This closes their connections.
- * @returns the remaining workers, the oldest last, and the ended ones
+ * Ends the oldest workers from before a reload by SIGTERM, until `max` are left. This closes their
+ * connections. They are limited because they get no updates, and so keep using removed servers.
+ * @returns the remaining workers, the oldest last, and the ended workers
  * @throws RuntimeSocketError
  */
 export async function limitOldWorkers(

@@ -67,7 +67,11 @@ export function longSessions(sockets: Sockets, clock: Clock): Promise<Map<string
   )
 }
 
-/** Maps the clients of all workers from before a reload to the age of their request, ms. @throws RuntimeSocketError */
+/**
+ * Lists the clients of all workers from before a reload.
+ * @returns the age of each client's oldest session in ms, by the client's `ip:port`
+ * @throws RuntimeSocketError
+ */
 export async function requestAges({ master }: Sockets, clock: Clock): Promise<Map<string, number>> {
   const { oldWorkerPids } = await showProcesses(master, clock)
   const texts: string[] = []
@@ -76,7 +80,10 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
   return parseClientAges(texts.join('\n'))
 }
 
-/** Visitors that an operator should know. */
+/**
+ * The visitors that may need an operator's attention: the one with most connections, and unlisted
+ * proxies.
+ */
 export interface NotableVisitors {
   /** Defined while HAProxy is near its connection limit. `largest` is the visitor with the most connections. */
   readonly full:
@@ -88,7 +95,11 @@ export interface NotableVisitors {
   readonly addressCount: number
 }
 
-/** A user's template may lack the table of visitors. Then none are listed. @throws RuntimeSocketError */
+/**
+ * Reads the `NotableVisitors` from HAProxy's stick table of visitors. Lists no visitors if a user's
+ * template lacks that table.
+ * @throws RuntimeSocketError
+ */
 export function notableVisitors(sockets: Sockets, clock: Clock): Promise<NotableVisitors> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
     const show = (filter: string) => session.command(`show table ${VISITORS_TABLE} data.${filter}`)
@@ -174,7 +185,11 @@ async function countInWorker(
   return remainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
 }
 
-/** @param states undefined in an old worker, where no slot gets another server */
+/**
+ * Closes the sessions of the servers in `requests`. In the current worker, only servers in maintenance
+ * are affected, because a slot may already have a new server.
+ * @param states the servers of the current worker. Undefined for an old worker, whose slots never change
+ */
 async function closeRequests(
   command: (line: string) => Promise<string>,
   requests: ReadonlyMap<string, RemainingRequests>,

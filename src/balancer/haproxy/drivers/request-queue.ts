@@ -29,12 +29,15 @@ export interface QueuedPool {
   /** The socket's owner, if it is not the agent's user. */
   readonly owner: WorkerUser | undefined
   readonly waitMsMax: number
-  /** HAProxy waits for an answer a little longer than this. */
+  /**
+   * The time by which the queue must answer a request. It is a little less than HAProxy's
+   * `timeout server`.
+   */
   readonly answerMsMax: number
   readonly requestsMax: number
   /**
-   * Undefined if the request queue cannot forward requests, because servers need TLS, HTTP/2 or the
-   * PROXY protocol.
+   * The timeouts for requests that the queue forwards itself. Undefined if it cannot forward requests,
+   * because the servers need TLS, HTTP/2 or the PROXY protocol.
    */
   readonly forwardLimits: ForwardLimits | undefined
 }
@@ -55,7 +58,9 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
 
 /** The pools with servers in traffic, as HAProxy's current worker reports them. */
 export interface ServingPools {
-  /** The current worker. While undefined, requests from old workers are not recognized. */
+  /**
+   * HAProxy's current worker. If it is undefined, the queue cannot recognize requests from old workers.
+   */
   readonly worker: { readonly pid: number; readonly ageMs: number } | undefined
   /** Maps each of these pools to the `ip:port`s of its servers. Unix sockets are left out. */
   readonly pools: ReadonlyMap<string, readonly string[]>
@@ -70,13 +75,18 @@ interface RequestQueueDeps {
   readonly queryServingPools: QueryServingPools
 }
 
-/** The pause between two questions to HAProxy while requests wait. */
+/** The pause between two queries for a pool's servers in HAProxy, while requests wait. */
 const POLL_MS = 25
 /** Maximum number of requests released at once. More could overflow a server's listen queue. */
 const BATCH = 200
-/** The memory for waiting requests. It holds 6,000: ten seconds of a site with 600 requests a second. */
+/**
+ * The memory limit for waiting requests. It fits 6,000 requests: ten seconds at 600 requests a second.
+ */
 const WAITING_BYTES_MAX = 96 * 2 ** 20
-/** Node.js needs 14 KB (measured) for a request and its connection. This is a little more. */
+/**
+ * The memory that is counted for each request besides its content. Node.js needs 14 KB (measured) for a
+ * request and its connection.
+ */
 const OVERHEAD_BYTES = 16_384
 /** Size of the kernel's queue for new connections. If it is full, HAProxy uses up a retry. */
 const BACKLOG = 8_192
@@ -92,7 +102,7 @@ const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/
 interface Shared {
   /** The memory that requests use, from their arrival to their answer. */
   bytes: number
-  /** Pools that an operator has emptied. Their requests do not wait. */
+  /** The pools in which an operator has drained all servers. Their requests do not wait. */
   stoppedPools: ReadonlySet<string>
   /** Pools whose first server is starting. Their requests wait longer than `waitMsMax`. */
   startingPools: ReadonlySet<string>
@@ -118,23 +128,24 @@ interface HeldRequest {
 }
 
 /**
- * The request queue is the `backup` server of each pool in HAProxy. Requests wait here while the pool has
- * no other server. When another one is up, the request queue answers 425, and HAProxy sends the request
- * again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
+ * The request queue is the `backup` server of each pool in HAProxy. Requests wait here while the pool
+ * has no other server. When another one is up, the request queue answers 425, and HAProxy sends the
+ * request again. A request gets a 503 with `Retry-After` if it waits too long, if too many wait, or if
  * it is too large for HAProxy to repeat.
  *
- * While a pool's first server is starting, a request can wait longer than `timeouts.server`. It gets a 425
- * just before that time, and HAProxy sends it here again. HAProxy's `retries` limit this: to 15 minutes by default.
+ * While a pool's first server is starting, a request can wait longer than `timeouts.server`. The request
+ * gets a 425 just before that timeout, and HAProxy sends it here again. HAProxy's `retries` limit the
+ * total wait, to 15 minutes by default.
  *
- * An old worker from before a reload does not know new servers. After a 425 it would only send
- * the request to the request queue again. So the request queue itself forwards such a request to a server of the
- * new worker. If that server cannot be reached, the request continues to wait. If the server
- * closes the connection without an answer, a request with a safe method is repeated once.
+ * An old worker from before a reload does not know new servers. After a 425 it would only send the
+ * request to the request queue again. So the request queue itself forwards such a request to a server of
+ * the new worker. If that server cannot be reached, the request continues to wait. If the server closes
+ * the connection without an answer, a request with a safe method is repeated once.
  *
  * In HAProxy's file, the queue of a pool is a server with the name `muster_queue`.
  */
 export class RequestQueue {
-  /** Get the pool of each request that begins to wait. */
+  /** These listeners are called with the pool's name whenever a request begins to wait. */
   readonly waitListeners: Listeners<string>
   readonly #deps: RequestQueueDeps
   readonly #listeners = new Map<string, Listener>()
@@ -170,7 +181,7 @@ export class RequestQueue {
     this.#shared.stoppedPools = pools
   }
 
-  /** Lets the requests of these pools wait on, because a server is starting. */
+  /** Lets the requests of these pools wait longer than `hold.time`, because a server is starting. */
   setStartingPools(pools: ReadonlySet<string>): void {
     this.#shared.startingPools = pools
   }
@@ -253,7 +264,7 @@ class Listener {
   readonly #shared: Shared
   #inode: number | undefined
   #forwardingCount = 0
-  /** Goes up by one with each request, so that the servers take turns. */
+  /** The round-robin counter that chooses the server for a forwarded request. */
   #nextServer = 0
   #isClosed = false
 
@@ -270,7 +281,10 @@ class Listener {
     this.#server.on('clientError', (_error, socket) => void socket.destroy())
   }
 
-  /** The rename at the end replaces a former agent's socket without a gap. */
+  /**
+   * Opens a pool's socket. The socket is created under a temporary name and then renamed, so it replaces
+   * a former agent's socket without a gap.
+   */
   static async open(
     pool: QueuedPool,
     clock: Clock,
@@ -314,7 +328,10 @@ class Listener {
     return arrivedAfterReloadMs < OLD_REQUESTS_MS
   }
 
-  /** Answers a request that cannot be forwarded. Forwards any other if its body is complete. */
+  /**
+   * Forwards a request to a server, once its body is complete. Answers 503 or 425 if forwarding is
+   * impossible.
+   */
   #forwardOrAnswer(held: HeldRequest, addresses: readonly string[]): void {
     const { forwardLimits } = this.pool
     const address = addresses[this.#nextServer++ % addresses.length]
@@ -419,7 +436,10 @@ class Listener {
     return [...this.#shared.listeners.values()].reduce(larger, this)
   }
 
-  /** Makes room: refuses the newest request of the address that has the most. So everybody keeps a share. */
+  /**
+   * Makes room in the queue: refuses the newest request of the client with the most waiting requests. So
+   * one client cannot take the whole queue.
+   */
   #refuseOne(): void {
     const counts = new Map<string, number>()
     let refused: HeldRequest | undefined
@@ -448,7 +468,10 @@ class Listener {
   }
 }
 
-/** Returns the address that HAProxy has added last. For an IPv6 address, returns about its /64 network. */
+/**
+ * Returns the visitor's address: the last entry of `X-Forwarded-For`, which HAProxy has added. An IPv6
+ * address is cut to its first four groups, which is roughly its /64 network.
+ */
 function visitorOf({ headers }: IncomingMessage): string {
   const address = String(headers['x-forwarded-for']).split(',').at(-1) ?? ''
   return ipToBytes(canonicalIp(address.trim()) ?? '')?.subarray(0, 8).join() ?? ''

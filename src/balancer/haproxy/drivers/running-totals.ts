@@ -9,7 +9,7 @@ import {
   withSession,
 } from './runtime-socket.ts'
 
-/** The fields that only grow. The others tell how things are now. */
+/** The fields of `BackendCounters` that are cumulative counters. The other fields are gauges. */
 const SUMS = [
   'requests',
   'errors',
@@ -29,9 +29,15 @@ export interface BackendTotals extends BackendCounters {
 }
 
 const TIMEOUT_MS = 1_000
-/** The time in which busy clients send their last request to an old worker. Each idle connection brings one. */
+/**
+ * The delay before a replaced worker's counters are read once more. In this time, busy clients send one
+ * last request on each of their idle connections to that worker.
+ */
 const LAST_REQUESTS_MS = 250
-/** Older workers have only long streams left, so they are read in turn, one at a time. */
+/**
+ * The number of old workers, the newest first, that are read with each sample. Still older workers have
+ * only long streams left. So they take turns, one with each sample.
+ */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16
 
@@ -42,9 +48,12 @@ export class RunningTotals {
   /** The last counters of each worker, by its pid and the backend. */
   readonly #workers = new Map<number | undefined, Map<string, BackendCounters>>()
   #totals = new Map<string, Sums>()
-  /** Sessions with workers that are being replaced. A worker does not end while it has one. */
+  /**
+   * Open socket sessions with the workers that a reload is replacing. An open session keeps its worker
+   * alive, so its last counters can still be read.
+   */
   readonly #held = new Set<RuntimeSession>()
-  /** The last answer of each worker from before a reload, by its pid. */
+  /** The counters that each worker from before a reload has last reported, by its pid. */
   readonly #old = new Map<number, readonly BackendCounters[]>()
   #isReadingOld = false
   #turn = 0
@@ -55,9 +64,10 @@ export class RunningTotals {
   }
 
   /**
-   * Returns the counters of the current worker's backends, with all that earlier workers have counted
-   * since the first call.
-   * @param oldPids the workers from before a reload, the newest first. @throws RuntimeSocketError
+   * Returns the counters of the current worker's backends, plus the counts of earlier workers since the
+   * first call of this method.
+   * @param oldPids the workers from before a reload, the newest first
+   * @throws RuntimeSocketError
    */
   async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
     const { backends } = await withSession(this.#sockets, this.#options, session => this.#ask(session))
@@ -73,7 +83,7 @@ export class RunningTotals {
     return totals
   }
 
-  /** Runs a reload, and takes the last count of the worker that it replaces. */
+  /** Runs a reload, and reads the final counters of the worker that the reload replaces. */
   async across<T>(reload: () => Promise<T>): Promise<T> {
     if (this.#workers.size === 0) return await reload() // nobody counts
     const { admin } = this.#sockets

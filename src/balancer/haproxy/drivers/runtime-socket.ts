@@ -21,7 +21,7 @@ interface SocketOptions {
   readonly timeoutMs: number
 }
 
-/** The statistics of 20,000 servers are 5 MB. */
+/** The size limit of a reply. The statistics of 20,000 servers are 5 MB. */
 const REPLY_BYTES_MAX = 16 * 1024 * 1024
 /** The size limit of a command. It is far below the 15 KiB at which HAProxy 2.6 stops answering. */
 const COMMAND_BYTES_MAX = 8_000
@@ -118,7 +118,10 @@ class SocketSession implements RuntimeSession {
   }
 }
 
-/** Tells whether HAProxy takes both texts as one command. An empty line ends a payload. */
+/**
+ * Tells whether HAProxy reads the line and its payload as one command. An empty line would end the
+ * payload.
+ */
 function isSingleCommand(line: string, payload = ''): boolean {
   const isLine = !/[\n\r;]|\\(?! )/.test(line) // commands use a backslash only to escape a space
   const isPayload = !/\n\s*\n/.test(payload.trimEnd())
@@ -174,7 +177,7 @@ function masterSession(path: string, options: SocketOptions): RuntimeSession {
   }
 }
 
-/** `admin` is undefined if the template has no `stats socket`. */
+/** The paths of HAProxy's sockets. `admin` is undefined if the template has no `stats socket`. */
 export interface Sockets {
   readonly admin?: string | undefined
   readonly master: string

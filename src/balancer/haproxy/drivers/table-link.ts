@@ -1,7 +1,8 @@
 /**
- * Connects this HAProxy with that of another balancer, by HAProxy's peers protocol 2.1 (`doc/peers.txt` in
- * its source). Each agent greets its own HAProxy as one of the links in `file/peers.ts`. After the greeting
- * the protocol is the same in both directions, so the agents only pass the messages on.
+ * Connects this HAProxy to the HAProxy of another balancer, so that they share their stick tables. They
+ * speak HAProxy's peers protocol 2.1 (`doc/peers.txt` in its source). Each agent does the handshake with
+ * its own HAProxy, under the name of a link from `file/peers.ts`. After the handshake, the protocol is
+ * the same in both directions. So the agents only relay the messages.
  */
 import { connect, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
@@ -24,18 +25,30 @@ const TYPE_WITH_BODY = 128
 /** The size limit of a message. A real one must fit into HAProxy's buffer, which has 16 KiB by default. */
 const MESSAGE_BYTES_MAX = 2 ** 20
 /**
- * HAProxy asks for all entries only in its first seconds, and forgets at a reload which ones it has not
- * sent yet. So each link begins with all entries. Before that, both sides get this time to send their latest
- * changes, which older entries would overwrite.
+ * The delay until a new link requests a full resync. In this time both sides send their latest changes,
+ * which older entries would otherwise overwrite.
+ *
+ * Each link needs a full resync. HAProxy itself requests one only in its first seconds, and at a reload
+ * it forgets which entries it has not sent yet.
  */
 const RESYNC_AFTER_MS = 100
-/** HAProxy sends a heartbeat after 3 s of silence. It does not miss the other's while it has entries to send. */
+/**
+ * The link is closed if the other side sends nothing for this long. HAProxy sends a heartbeat after 3 s
+ * of silence. But it does not notice a peer's missing heartbeats while it has entries to send.
+ */
 const SILENCE_MS_MAX = 4_000
-/** HAProxy sends an entry for each request. With this pause, the agent wakes at most 200 times a second for them. */
+/**
+ * The pause between two reads from HAProxy, which sends a table entry for each request. With this pause,
+ * the agent wakes at most 200 times a second.
+ */
 const BATCH_PAUSE_MS = 5
 const BATCH_BYTES_MAX = 2 ** 18
 
-/** @param remote a stream to the other agent, which calls this function, too. The link owns it */
+/**
+ * Links the stick tables of the local HAProxy to those of another balancer.
+ * @param remote a stream to the other agent, which calls this function, too. The link closes it at its
+ * end
+ */
 export function linkTables(
   remote: Duplex,
   { socketPath, number }: { readonly socketPath: string; readonly number: number },
@@ -78,7 +91,10 @@ export function linkTables(
   return { learned: learned.promise, ended: ended.promise, close }
 }
 
-/** Reads again only when `onBytes` has called `done`, and a pause has passed. A paused stream would go on reading. */
+/**
+ * Connects to a unix socket, and reads from it in batches. The next read follows `BATCH_PAUSE_MS` after
+ * `onBytes` has called `done`. Pausing an ordinary stream is not enough, because it would go on reading.
+ */
 function connectInBatches(
   path: string,
   clock: Clock,
@@ -93,7 +109,10 @@ function connectInBatches(
   return socket
 }
 
-/** Writes only whole messages, so that the agent can put one of its own between them. */
+/**
+ * Relays the messages of the peers protocol. Writes only whole messages, so that the agent can insert
+ * its own message between them.
+ */
 function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undefined) => void): void {
   let rest: Buffer = Buffer.alloc(0)
   to.on('drain', () => from.resume())
@@ -110,7 +129,10 @@ function passMessages(from: Duplex, to: Duplex, onControl: (type: number | undef
   })
 }
 
-/** Returns the position after the message that begins at `start`. Beyond the bytes if it is not complete. */
+/**
+ * Returns the position after the message that begins at `start`. If the message is incomplete, the
+ * result is greater than `bytes.length`.
+ */
 function messageEnd(bytes: Uint8Array, start: number): number {
   if ((bytes[start + 1] ?? 0) < TYPE_WITH_BODY) return start + 2
   // HAProxy's numbers: a first byte from 240 on, and each later one from 128 on, says that another follows.

@@ -26,7 +26,9 @@ export async function assertBindable(wanted: readonly string[], current: readonl
   }
 }
 
-/** Tells whether the kernel has IPv6. The host may get its address later. */
+/**
+ * Tells whether the kernel has IPv6. The host needs no IPv6 address yet, because it may get one later.
+ */
 export async function hasIpv6(): Promise<boolean> {
   return (await bindFailure('::', 0)) === undefined
 }

@@ -5,7 +5,7 @@
  * quotes in it. `visitors.ts` sets the host name and the id, and makes sure that they have no spaces.
  */
 
-/** The fields that Muster needs. A user's template may have only these. */
+/** The `log-format` with only the fields that Muster needs. It is enough for a user's template. */
 export const BASIC_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp %{+Q}HPO'
 export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)] body=%Td grpc=%[var(txn.muster_grpc)]`
 
@@ -21,8 +21,8 @@ export interface AccessLine {
   /** The part of `durationMs` after the answer had begun. It is long for a download or a stream. */
   readonly bodyMs?: number | undefined
   /**
-   * The `grpc-status` of a call that has ended without a message, 0 to 16. After a message, the status is in
-   * the trailers, which HAProxy cannot read.
+   * The `grpc-status` (0 to 16) of a gRPC call whose response had no message. Otherwise undefined: the
+   * status is then in the trailers, which HAProxy cannot read.
    */
   readonly grpcStatus?: number | undefined
   /** HAProxy's termination state: why the request ended early. `--`: it did not. */
@@ -56,7 +56,7 @@ export function parseAccessLine(line: string): AccessLine | undefined {
   return { ...numbers, grpcStatus, client, method, path, ending, backend, server, address, ...names }
 }
 
-/** HAProxy writes `-` for a field without a value. */
+/** Returns a log field's value, or undefined if it has none. HAProxy writes `-` for such a field. */
 function valueOf(field: string | undefined): string | undefined {
   return field === '-' || field === '' ? undefined : field
 }

@@ -43,7 +43,8 @@ export type AttachmentCommand =
   | { readonly kind: 'commit ssl cert'; readonly path: string }
 
 /**
- * If more entries change, HAProxy is reloaded. That is faster, and changes all entries at once.
+ * The most entries of a map or ACL that are changed by commands. If more entries change, HAProxy is
+ * reloaded. That is faster, and changes all entries at once.
  */
 const ENTRIES_CHANGED_MAX = 500
 /** The size limit of a PEM text: a little less than the 16 300 bytes that HAProxy takes as a payload (bufsize 16 384). */
@@ -65,7 +66,10 @@ const ANY_MAP = /\bmap(?:_[a-z]+)*\(([^,()\s]+)/g
 
 const CA_FILE = / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g
 
-/** Lists the files that a configuration names. A file that is used as two kinds is `other`. */
+/**
+ * Lists the files that a configuration names. A file that is used in two ways, such as map and ACL, gets
+ * the kind `other`.
+ */
 export function references(structure: Structure): readonly Reference[] {
   const kinds = new Map<string, Reference['kind']>()
   const bases = basesIn(structure)
@@ -161,8 +165,8 @@ export function fingerprintOf(sha1: string, issuers: number): string {
 }
 
 /**
- * HAProxy shows only the fingerprints of certificates. Adds the digests of the files from which
- * it loaded them.
+ * Adds to each certificate in `shown` the digest of the file that it was loaded from. HAProxy itself
+ * shows only the fingerprint.
  * @param lastRead the files as HAProxy last read them
  */
 export function withDigests(shown: Attachments, lastRead: Attachments): Attachments {
@@ -175,7 +179,10 @@ export function withDigests(shown: Attachments, lastRead: Attachments): Attachme
   return completed
 }
 
-/** Compares the fingerprints. HAProxy may have added issuers (`issuers-chain-path`). */
+/**
+ * Tells whether HAProxy's certificate comes from this file, by their fingerprints. HAProxy's copy may
+ * have additional issuers (`issuers-chain-path`).
+ */
 function isLoadedFrom(running: Certificate, file: Certificate): boolean {
   const { fingerprint } = file
   return running.fingerprint === fingerprint || running.fingerprint.startsWith(`${fingerprint} +`)
@@ -243,7 +250,8 @@ function certificateChange(
 }
 
 /**
- * Adds new entries before it deletes old ones, because requests can come between two commands.
+ * Returns the commands that change the entries of a map or an ACL. New entries are added before old
+ * entries are deleted, because requests can arrive between two commands.
  */
 function entryChanges(
   kind: 'map' | 'acl',

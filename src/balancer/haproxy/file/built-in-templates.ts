@@ -202,7 +202,10 @@ const BACKEND = `
     default-server slowstart {{settings.slow_start}}ms
 {{/if}}`
 
-/** An entry names its server by the address, which is the same in both backends of a pool, and on all balancers. */
+/**
+ * The lines for a pool's stick table. An entry identifies its server by the address (`srvkey addr`),
+ * which is the same in both backends of a pool, and on all balancers.
+ */
 const STICK_TABLE = `
 {{#if stickOn}}
     stick-table type {{stickType}} size 100k expire 30m srvkey addr peers muster
@@ -210,14 +213,14 @@ const STICK_TABLE = `
 {{/if}}`
 
 /**
- * TCP keepalive finds hosts that have lost their network. HAProxy then does not wait for `timeout
- * server`. It repeats the host's GETs on another server after 3 s, and answers its POSTs with 502
- * after 4 s. POSTs and WebSockets get one more probe, because nobody can repeat them.
+ * Returns the lines for TCP keepalive, which finds hosts that have lost their network. HAProxy then does
+ * not wait for `timeout server`. It repeats the host's GETs on another server after 3 s, and answers its
+ * POSTs with 502 after 4 s. POSTs and WebSockets get one more probe, because nobody can repeat them.
  *
- * `tcp-ut 3s` does the same if the host does not confirm data for 3 s. It is on the server
- * lines, because HAProxy silently ignores it on `default-server`. It would also end a tunnel
- * or an upload if the server reads nothing for 3 s while all buffers are full. So TCP pools and
- * the backends for unsafe requests do not have it.
+ * `tcp-ut 3s` does the same if the host does not confirm data for 3 s. It is on the server lines,
+ * because HAProxy silently ignores it on `default-server`. It would also end a tunnel or an upload if
+ * the server reads nothing for 3 s while all buffers are full. So TCP pools and the backends for unsafe
+ * requests do not have it.
  */
 const keepalive = (probes: number) => `
     option srvtcpka
@@ -238,8 +241,8 @@ const CHECKS = `
     default-server observe layer4 error-limit 3 on-error mark-down`
 
 /**
- * The timeout for an upload. It is a little more than `timeout client`, so HAProxy 3 does not blame the
- * server for a client that stalls.
+ * The timeout for an upload. It is a little longer than `timeout client`, so that HAProxy 3 does not
+ * blame the server for a client that stalls.
  */
 const UPLOAD_MS = 62_000
 const IS_LARGE = `{ req.hdr_val(content-length) gt ${REPEATABLE_BYTES_MAX} }`
@@ -248,15 +251,19 @@ const HAS_UNKNOWN_LENGTH =
   '{ fc_http_major ge 2 } !{ req.hdr(content-length) -m found } !{ method GET HEAD OPTIONS }'
 
 /**
- * Streams are silent for a long time, so they get the time limit of tunnels. Only newer versions of
- * HAProxy can tell a stream by its answer. A small body is read first, so that a slow client does not
- * keep one of the application's few workers. gRPC streams have no length, and must not be read first.
+ * The rules for streams, request bodies and the order of the queue, for both backends of a pool.
  *
- * HAProxy itself answers `Expect: 100-continue` while it waits for a body. The server's 100 would end
+ * Streams can be silent for a long time, so they get the timeout of tunnels. Only newer versions of
+ * HAProxy can recognize a stream by its response.
+ *
+ * HAProxy reads a small body before it connects, so that a slow client does not occupy one of the
+ * application's few workers. gRPC streams have no length, and must not be buffered like that. While
+ * HAProxy waits for a body, it answers `Expect: 100-continue` itself. A 100 from the server would end
  * `muster_watch` too early.
  *
- * The queue is sorted by arrival plus offset. An offset that falls twice as fast as the time rises reverses it.
- * HAProxy allows at most 524 s, so it begins again every 200 s.
+ * HAProxy sorts its queue by arrival time plus a priority offset. For LIFO, the offset is -2 times the
+ * current time, which reverses the order. HAProxy allows offsets of at most 524 s, so this time wraps
+ * every 200 s.
  */
 const REQUEST_RULES = `
     acl muster.stream req.hdr(accept) -i -m beg text/event-stream
@@ -278,7 +285,10 @@ const REQUEST_RULES = `
     http-error status 503 content-type "text/html; charset=utf-8" file {{settings.error_page}} hdr Retry-After 1 hdr Cache-Control no-store
 {{/if}}`
 
-/** `nbsrv` comes first, because `be_conn_free` walks through all servers that have a `maxconn`. */
+/**
+ * A condition that is true while the request queue is the only server that is up. `nbsrv` is tested
+ * first, because `be_conn_free` walks through all servers that have a `maxconn`.
+ */
 const ONLY_QUEUE_IS_UP = `{ nbsrv le 1 } { be_conn_free ge ${ONLY_QUEUE_CONNECTIONS} }`
 
 const WAIT_RULES = `
@@ -299,15 +309,16 @@ const QUEUE_SERVER = `
 {{/if}}`
 
 /**
- * Settings for requests that must not run twice. Each request gets a new connection, because an
- * idle one may be dead: its host is gone, or the server closes it (Node.js does after 5 s). With
- * TLS, new connections are expensive, so they are reused for a second (docs/decisions/0012).
+ * Settings for requests that must not run twice. Each request gets a new connection, because an idle one
+ * may be dead: its host is gone, or the server closes it (Node.js does after 5 s). With TLS, new
+ * connections are expensive, so they are reused for a second (docs/decisions/0012).
  *
  * `option http-server-close` would send `Connection: close`. A server that refuses an upload would then
  * reset the connection, and its answer would be lost.
  *
- * `observe` has no effect on a server with `track`, so `muster_attempt` does its work. The name of a connection is the
- * only expression that HAProxy reads for each attempt. It gives no value, so TLS sends no name.
+ * `observe` has no effect on a server with `track`. So the Lua fetch `muster_attempt` marks dead servers
+ * as down instead. It is set as the connection's name, because that is the only expression that HAProxy
+ * evaluates for each attempt. The fetch returns no value, so TLS sends no SNI.
  */
 const UNSAFE = `
     retry-on {{retryOnUnsafe}}
@@ -331,9 +342,9 @@ const UNSAFE = `
 {{/if}}`
 
 /**
- * HAProxy reuses an idle connection only for an attempt with the same connection name. The first
- * attempt of each request has the name 0. Each later one has another multiple of the request's
- * random number (`muster_own`), so it gets a new connection.
+ * An expression for the connection name, which gives each retry a new connection. HAProxy reuses an idle
+ * connection only for an attempt with the same name. The first attempt of each request has the name 0.
+ * Each retry has another multiple of the request's random number (`muster_own`).
  */
 const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),mul(txn.muster_own)'
 
@@ -386,7 +397,10 @@ frontend {{name}}
 {{/if}}
 {{/each}}`
 
-/** Server lines end in a comment with the member's name, which a restarted agent reads. */
+/**
+ * Builds a built-in template. Each server line ends in a comment with the member's name, which a
+ * restarted agent reads.
+ */
 function templateOf(list: 'slots' | 'servers'): string {
   const options = '{{../serverOptions}} check weight {{weight}}{{disabledOption}}{{comment}}'
   return `${HEAD}{{#each pools}}
@@ -418,7 +432,7 @@ backend {{name}}${BACKEND}${STICK_TABLE}${CHECKS}${keepalive(2)}${EXTRA_LINES}
 }
 
 export const BUILT_IN_TEMPLATES = {
-  /** Numbered servers. Members take them without a reload. */
+  /** The servers are numbered slots. A member's server takes a free slot without a reload. */
   slots: templateOf('slots'),
   /** Each server has the name of its member. A join or leave needs a reload. */
   named: templateOf('servers'),

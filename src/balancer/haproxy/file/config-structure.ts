@@ -17,13 +17,16 @@ export interface ServerLine extends Inherited {
   /** The address, as HAProxy writes it. A host name or a socket path is in `rest` instead. */
   readonly ip: string | undefined
   readonly port: number | undefined
-  /** The address of a server that gets the port which the client has used, or one at an offset from it. */
+  /**
+   * The IP address of a server whose line has no fixed port. HAProxy then connects to the port that the
+   * client has used, plus an optional offset.
+   */
   readonly ipWithoutPort: string | undefined
   readonly weight: number | undefined
   readonly maxconn: number | undefined
   /** `backend/server` whose state this server copies. */
   readonly track: string | undefined
-  /** The words that only a reload can change. */
+  /** The remaining words of the line: the settings that only a reload can change. */
   readonly rest: string
 }
 
@@ -54,7 +57,7 @@ export type LineCache = Map<string, Map<string, ServerLine>>
 
 /**
  * Parses a configuration. Never throws. Texts with the same structure have the same effect.
- * @param cache has the server lines of the file's earlier versions, and gets the new ones
+ * @param cache the parsed server lines of the file's earlier versions. New lines are added to it
  */
 export function parseStructure(text: string, cache: LineCache = new Map()): Structure {
   const parser = new Parser(cache)
@@ -183,8 +186,8 @@ function isNameless([kind, ...words]: readonly string[]): boolean {
 }
 
 /**
- * Returns ` # below slot1` for a `default-server` or a condition below the server `slot1`. These
- * lines affect only the servers below them, so the structure includes the lines' position.
+ * Returns a suffix that records a line's position, such as ` # below slot1`. Only `default-server` lines
+ * and conditions get one, because they affect only the servers below them.
  */
 function positionMark(keyword: string, servers: readonly ServerLine[]): string {
   const above = servers.at(-1)
@@ -269,7 +272,9 @@ export function bindAddresses(structure: Structure): string[] {
   return words.flatMap(([, addresses = '']) => addresses.split(','))
 }
 
-/** Maps each backend to its `dynamic-cookie-key`, if the runtime socket can change the key. */
+/**
+ * Maps each backend to its `dynamic-cookie-key`. Leaves out keys that the runtime socket cannot change.
+ */
 export function cookieKeys(structure: Structure): Map<string, string> {
   const keys = new Map<string, string>()
   for (const { title, cookieKey } of structure)

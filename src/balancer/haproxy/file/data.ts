@@ -29,7 +29,7 @@ import { forwardedLines, limitLines, streamLimitLines, TABLE_LINES, targetLines 
 interface Slot {
   readonly number: number
   readonly occupant: string | undefined
-  /** The occupant, or the former one of a free slot. */
+  /** The `ip:port` that uses the slot now, or that used it last if the slot is free. */
   readonly lastOccupant?: string | undefined
 }
 
@@ -44,9 +44,10 @@ interface StaticServers {
 }
 
 /**
- * Lists that few templates use are getters, because an unused getter costs nothing.
+ * Builds the data that a template can use. Lists that few templates use are getters, so they cost
+ * nothing unless they are used.
  * @param maxconn HAProxy's `maxconn`, as far as the descriptor limit allows it
- * @param staticServers are not repeated in `servers` and `addresses`
+ * @param staticServers the template's fixed servers. They are left out of `servers` and `addresses`
  */
 export function templateData(
   config: BalancerConfig,
@@ -95,7 +96,9 @@ export function templateData(
       maxconn,
       statsBind: config.stats === false ? null : formatAddress(config.stats),
       oldWorkerMs: config.old_workers.max_age,
-      /** The root directory of HAProxy's workers. Null: they run as the agent's user, without one. */
+      /**
+       * The root directory of HAProxy's workers. Null if they run as the agent's user, without a chroot.
+       */
       chroot: config.workerUser === undefined ? null : chrootOf(config),
       workerLines: workerLines(config),
       /** Lines for `global`. They load the actions that `watchLines` use. */
@@ -109,12 +112,18 @@ export function templateData(
       accessLog: config.access_log === false ? null : ACCESS_LOG_FORMAT,
       tcp: poolsAndFrontends.some(({ mode }) => mode === 'tcp'),
     },
-    /** For `tls.hosts`: `crt` belongs into a `bind` line, `lines` into the frontend of port 80. */
+    /**
+     * Template parts for `tls.hosts`. Put `crt` into a `bind` line, and `lines` into the frontend of
+     * port 80.
+     */
     acme: {
       crt: crtOptions([...(config.acme?.certificates.values() ?? [])]),
       lines: challengeLines(config),
     },
-    /** For `dashboard.host`, else empty: `rule` belongs before a frontend's `use_backend` lines. */
+    /**
+     * Template parts for `dashboard.host`. They are empty without that setting. Put `rule` before a
+     * frontend's `use_backend` lines.
+     */
     dashboard: dashboardData(config),
     extra: {
       global: extraLines(config.extra.global, 'global'),
@@ -141,7 +150,9 @@ function frontendData(
     settings: frontend,
     name: frontendNameOf(name, config),
     tcp: isTcp,
-    /** For `bind {{bind}}`. Each address gets a `bind` line of its own. */
+    /**
+     * The text for `bind {{bind}}`. With several addresses, it contains a further `bind` line for each.
+     */
     bind: binds.join('\n    bind '),
     binds,
     pool: frontend.pool,
@@ -164,9 +175,10 @@ function frontendData(
 }
 
 /**
- * Lets HAProxy answer the challenge HTTP-01 (RFC 8555, section 8.3): the token in the path, a dot, and the
- * account's thumbprint. Names under a wildcard get this answer, too: otherwise any server of a pool could
- * get certificates for them. Challenges for other host names pass, because they may be for certbot.
+ * Returns the lines by which HAProxy answers ACME's HTTP-01 challenge (RFC 8555, section 8.3). The
+ * answer is the token from the path, a dot, and the account's thumbprint. HAProxy also answers for names
+ * under a wildcard. Otherwise any server of a pool could get certificates for these names. Challenges
+ * for other host names are passed on, because they may be for certbot.
  */
 function challengeLines({ acme }: BalancerConfig): string[] {
   const hosts = [...(acme?.certificates.keys() ?? [])]
@@ -180,7 +192,10 @@ function challengeLines({ acme }: BalancerConfig): string[] {
   ]
 }
 
-/** The backend itself refuses plain HTTP, so that a mistake in a template cannot expose the keys. */
+/**
+ * Returns the dashboard's backend, and the rule that leads to it. The backend itself redirects plain
+ * HTTP to HTTPS, so that a mistake in a template cannot expose the keys.
+ */
 function dashboardData(config: BalancerConfig) {
   const host = config.dashboardHost
   if (host === undefined) return { rule: '', backend: '' }
@@ -219,7 +234,11 @@ function routeData({ host, path, pool }: FrontendSettings['routes'][number], ind
   }
 }
 
-/** A route can keep requests away from a path. So the forms of Traefik also fit `/%61pi` and `//api`, as they do there. */
+/**
+ * Returns the ACL tests for a route's path. The forms that come from Traefik (`/api*` and `/api$`) also
+ * match `/%61pi` and `//api`, as they do in Traefik. Otherwise such spellings could bypass a route that
+ * protects a path.
+ */
 function pathTests(path: string): string[] {
   if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
   const test = `-m ${path.endsWith('*') ? 'beg' : 'str'} ${path.slice(0, -1)}`
@@ -250,7 +269,7 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     checkIntervalMs: check.interval,
     checkFastMs: Math.min(200, check.interval),
     checkDownMs: Math.min(500, check.interval),
-    /** True if a cookie keeps clients on a server. Only then the next two values are used. */
+    /** True if a cookie keeps clients on a server. `cookieName` and `cookieKey` are used only then. */
     sticky: sticky?.cookie !== undefined,
     cookieName: sticky?.cookie ?? 'SRV',
     cookieKey: sticky?.key ?? name,
@@ -260,7 +279,10 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     /** The values of `retry-on`, for methods that may be repeated and for all others. */
     retryOn: retryOnOf(pool, attempts),
     retryOnUnsafe: retryOnOf(pool, unsafeAttempts),
-    /** Lines that limit how often a request is sent, for the same two kinds of methods. */
+    /**
+     * Lines that limit how often a request is sent: for methods that may be repeated, and for all
+     * others.
+     */
     watchLines: watchLines(attempts),
     watchLinesUnsafe: watchLines(unsafeAttempts),
     h2: pool.protocol === 'h2',
@@ -282,17 +304,23 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
   }
 }
 
-/** A pool or a frontend can have the name of a method, such as `constructor`. */
+/**
+ * Returns the user's extra lines for a pool or a frontend. Uses `hasOwn`, because the name can be that
+ * of an inherited property, such as `constructor`.
+ */
 function linesFor(byName: Readonly<Record<string, readonly string[]>>, name: string) {
   return Object.hasOwn(byName, name) ? byName[name] : undefined
 }
 
-/** Adds the setting to each line as a comment. `checkConfig` finds it there. */
+/** Appends the setting's name to each line as a comment, so that `checkConfig` can name it in errors. */
 function extraLines(lines: readonly string[] = [], setting: string): string[] {
   return lines.map(line => `${line} # ${EXTRA}.${setting}`)
 }
 
-/** The user and the root directory of HAProxy's workers. Lines of `balancer.extra` replace them. */
+/**
+ * Returns the lines `chroot`, `user` and `group` for HAProxy's workers. Leaves out each line that the
+ * user has set in `balancer.extra`.
+ */
 function workerLines(config: BalancerConfig): string[] {
   if (config.workerUser === undefined) return []
   const isOwn = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
@@ -341,7 +369,10 @@ function addressesOf(
   }))
 }
 
-/** Returns the host, with its port or a hash if that name is taken. Adds the name to `taken`. */
+/**
+ * Returns a unique server name, and adds it to `taken`: the host, or else the host with its port or a
+ * hash.
+ */
 function uniqueName(server: TemplateServer, taken: Set<string>, staticServers?: StaticServers): string {
   const { host, port } = server
   const isTaken = (name: string) => taken.has(name) || staticServers?.isTaken(name) === true
@@ -386,8 +417,9 @@ const SLOT_IDS = 100_000
 const HASHED_IDS = 2 ** 20
 
 /**
- * If no server has the address in an entry of a stick table, HAProxy takes the server with the entry's id.
- * So each balancer has ids of its own. Otherwise one server would get all clients of a server that has gone.
+ * Returns the base for the server ids of a pool's slots. With a stick table, each balancer has its own
+ * range of ids. If the address in a shared entry is gone, HAProxy falls back to the server with the
+ * entry's id. With the same ids on all balancers, one server would get all clients of a removed server.
  */
 function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
   const first = 100 // id 99 belongs to the server where requests wait
@@ -396,10 +428,10 @@ function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number
 }
 
 /**
- * Consistent hashing places a server by its id, and each balancer fills its slots in another order. With
- * ids from the addresses, all balancers choose the same server. Only a reload changes an id, so a free
- * slot keeps the last one.
- * @returns the ids by the numbers of the slots that have had a server
+ * Derives the id of each slot from its server's address, so that all balancers hash a request to the
+ * same server. Consistent hashing places a server by its id, and each balancer fills its slots in
+ * another order. Only a reload can change an id, so a free slot keeps its last id.
+ * @returns the ids by slot number, for the slots that have had a server
  */
 function idsByAddress(slots: readonly Slot[]): Map<number, number> {
   const key = (slot: Slot) => `${slot.occupant === undefined ? 'free' : ''} ${slot.lastOccupant}`
@@ -413,7 +445,10 @@ function idsByAddress(slots: readonly Slot[]): Map<number, number> {
   return new Map([...slotsById].map(([id, number]) => [number, id]))
 }
 
-/** Cookies are made from addresses, so each free slot has its own unused address (RFC 5737). */
+/**
+ * Returns the placeholder server for a free slot. Each placeholder has its own unused address (RFC
+ * 5737), because HAProxy derives sticky cookies from addresses.
+ */
 function freeSlot(number: number): ServerOrFreeSlot {
   const ip = `192.0.2.${1 + (number % 250)}`
   const port = 1 + Math.floor(number / 250)
@@ -436,7 +471,10 @@ function serverData(name: string, id: number, server: ServerOrFreeSlot) {
     draining: server.targetState === 'drain',
     /** ` disabled`, or empty. Quicker than an `{{#if}}` on each line. */
     disabledOption: server.targetState === 'maint' ? ' disabled' : '',
-    /** For example ` # web-2`, or empty for a free slot, and for a server that the next agent must not take over. */
+    /**
+     * The member's name as a comment, such as ` # web-2`. Empty for a free slot. Also empty for a server
+     * in maintenance, so that a restarted agent does not adopt it.
+     */
     comment: server.name === '' || server.targetState === 'maint' ? '' : ` # ${server.name}`,
   }
 }

@@ -13,8 +13,9 @@ export function luaLines(config: BalancerConfig): string[] {
 }
 
 /**
- * Returns the lines that stop a request after `repeatsMax` repeats. HAProxy has one counter for all
- * retries. But it runs `tcp-response` rules only for attempts that have reached a server.
+ * Returns the lines that stop a request after `repeatsMax` repeats. HAProxy's `retries` cannot do this,
+ * because it also counts failed connections. So these lines use `tcp-response` rules, which run only for
+ * attempts that have reached a server.
  */
 export function watchLines(repeatsMax: number): string[] {
   const forEachAttempt = [
@@ -32,29 +33,36 @@ export function watchLines(repeatsMax: number): string[] {
 }
 
 /**
- * A state of a pool that the agent tells HAProxy. `starting`: a server is starting, so uploads wait on in `muster_wait`.
- * `lifo`: the queue serves the newest request first.
+ * A flag that the agent sets for a pool in HAProxy.
+ * - `starting`: a server is starting, so uploads wait longer in the Lua action `muster_wait`
+ * - `lifo`: the queue serves the newest request first
  */
 export type PoolMark = 'starting' | 'lifo'
 
-/** Returns HAProxy's variable with the time at which a mark ends. */
+/** Returns the name of HAProxy's variable that holds the expiry time of a pool's `PoolMark`. */
 export function markVariable(mark: PoolMark, pool: string): string {
   return `proc.muster_${mark}.${pool.replaceAll(/\W/g, '_')}`
 }
 
-/** Returns the command that marks a pool. The mark holds for 5 s, so a killed agent leaves none behind. */
+/**
+ * Returns the command that sets a `PoolMark`. The mark expires after 5 s, so it does not outlive a
+ * killed agent.
+ */
 export function markCommand(mark: PoolMark, pool: string): string {
   return `set var ${markVariable(mark, pool)} date(5)`
 }
 
-/** Tells whether a line of HAProxy 2.6 only says that it has refused to yield after a reset. See below. */
+/**
+ * Tells whether a log line is a harmless message of HAProxy 2.6. That version logs it when
+ * `muster_watch` tries to yield after a connection reset. See `watch` in `LUA_SCRIPT`.
+ */
 export function isLuaNoise(line: string): boolean {
   return line.includes("Lua function 'muster_watch': aborting Lua processing")
 }
 
 /**
- * Two actions and a fetch for HAProxy, for what its own rules cannot do (docs/decisions/0022). An ordinary GET
- * runs none of them.
+ * Muster's Lua script for HAProxy. Its two actions and one fetch do what HAProxy's own rules cannot do
+ * (docs/decisions/0022). An ordinary GET runs none of them.
  */
 export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 

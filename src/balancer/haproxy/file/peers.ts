@@ -5,9 +5,12 @@
 import { type BalancerConfig, socketPaths } from '../config/config.ts'
 import type { Structure } from './config-structure.ts'
 
-/** The name of the section, and of the local peer. Over the local peer, old workers teach the new one. */
+/**
+ * The name of the section, and of the local peer. At a reload, the old worker sends its stick tables to
+ * the new worker through the local peer.
+ */
 export const PEERS = 'muster'
-/** The limit of other balancers with which one balancer shares its tables. */
+/** The maximum number of other balancers with which a balancer shares its stick tables. */
 export const LINKS_MAX = 15
 
 /** @param number 1 to `LINKS_MAX` */
@@ -15,7 +18,10 @@ export function linkName(number: number): string {
   return `link${number}`
 }
 
-/** HAProxy needs an address for each peer. Nobody can listen on that of the links. */
+/**
+ * Returns the lines of the section `peers`. HAProxy needs an address for each peer, so the links get the
+ * dummy address `/dev/null`, on which nobody can listen.
+ */
 export function peersLines(config: BalancerConfig): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'
   return [

@@ -15,7 +15,10 @@ export interface MissingSetting {
 }
 
 const RETRY_ON = 'retry-on conn-failure empty-response'
-/** Matches any `retry-on` that repeats requests after a crash, and the line of a backend that must not. */
+/**
+ * Matches a `retry-on` that repeats requests after a crash. Also matches `lua.muster_watch 0`, which
+ * marks a backend that must not repeat requests.
+ */
 const GOOD_RETRY_ON = /^retry-on .*\b(?:all-retryable-errors|empty-response)\b|lua\.muster_watch 0/
 
 /** A `frontend`, `backend` or `listen`, with the lines that it inherits from its `defaults`. */
@@ -24,9 +27,10 @@ interface ProxySection extends Section {
 }
 
 /**
- * Finds the missing settings. In mode tcp, only `check` can be missing, because HAProxy cannot
- * repeat requests there. Drains lose no requests even without the settings. But when one of four
- * servers was killed at 1,000 requests a second, 522 of 14,000 failed, and 0 with the settings.
+ * Finds the missing settings. In mode tcp, only `check` can be missing, because HAProxy cannot repeat
+ * requests there. Drains lose no requests even without the settings. But when one of four servers was
+ * killed at 1,000 requests a second, 522 of 14,000 requests failed without the settings, and none failed
+ * with them.
  */
 export function missingSettings(
   structure: Structure,
@@ -54,7 +58,10 @@ export function missingSettings(
     : missing
 }
 
-/** Finds lines of `global` that keep HAProxy's workers from the queue, the agent's socket. */
+/**
+ * Finds a `chroot` or `user` in `global` with which HAProxy's workers cannot open the request queue's
+ * socket.
+ */
 function missingForQueue(structure: Structure, chroot: string): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
   const valueOf = (keyword: string) =>
@@ -111,7 +118,10 @@ function proxiesOf(structure: Structure): ProxySection[] {
   })
 }
 
-/** A server on this host may be down by intent, as certbot is between two renewals. */
+/**
+ * Tells whether a server runs on this host. Such a server may be down on purpose, as certbot is between
+ * two renewals.
+ */
 function isOnThisHost({ ip, ipWithoutPort, rest }: ServerLine): boolean {
   return /^(?:127\.|::1$|localhost\b(?![.-])|unix@|abns@|\/)/.test(ip ?? ipWithoutPort ?? rest)
 }

@@ -57,7 +57,10 @@ function serverDifferences(title: string, old: Section, now: Section): string[] 
   return reasons
 }
 
-/** HAProxy's commands can change an IP address or a `maxconn`, but not add or remove it. */
+/**
+ * Tells whether two versions of a server line differ in a way that needs a reload. Runtime commands can
+ * change an IP address or a `maxconn`, but cannot add or remove it.
+ */
 function needsReload(a: ServerLine, b: ServerLine): boolean {
   const isSet = (value: string | number | undefined) => value !== undefined
   return a.rest !== b.rest || isSet(a.ip) !== isSet(b.ip) || isSet(a.maxconn) !== isSet(b.maxconn)

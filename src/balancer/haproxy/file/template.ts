@@ -9,7 +9,7 @@ export interface Render {
   (data: TemplateData): string
   /** True if the template has only numbered server lines (slots) for members. */
   readonly usesSlots?: boolean
-  /** True if the template has no block over a list of members. */
+  /** True if the template has no loop over members or their servers, such as `{{#each slots}}`. */
   readonly hasNoPlaceForMembers?: boolean
   /** Finds the line of a server such as `web/app-1`. @returns for example `haproxy.cfg.hbs:12` */
   readonly placeOf?: (server: string) => string
@@ -41,7 +41,10 @@ export async function compileTemplate(
   return Object.assign(render, { usesSlots, hasNoPlaceForMembers, placeOf })
 }
 
-/** Returns only the path if a helper makes the server's line. */
+/**
+ * Returns `path:line` of a server's line in a template. Returns only the path if no line has the server
+ * literally, for example because a helper generates it.
+ */
 function placeIn(source: string, path: string, server: string): string {
   let backend = ''
   const index = source.split('\n').findIndex(line => {
@@ -79,7 +82,10 @@ async function parseTemplate(text: string, path: string): Promise<ParsedTemplate
 /** Text that only templates of consul-template have, such as `{{range service "web"}}`. */
 const GO_SYNTAX = /\{\{-?\s*(?:range\s|end\s*-?\}\}|\.[A-Z])/
 
-/** Explains the mistake in words. Handlebars would only name the tokens that it expects. */
+/**
+ * Throws a clear `TemplateError` if the text is a Go template, as for consul-template. The error of
+ * Handlebars would only list the tokens that it expects.
+ */
 function refuseGoTemplate(text: string, path: string): void {
   const found = GO_SYNTAX.exec(text)
   if (found === null) return
@@ -109,7 +115,8 @@ function hasBlockOver(node: Node | undefined, lists: readonly string[]): boolean
 
 /**
  * Makes a template throw a TemplateError if the rendered file has no `bind` line, or if its `.if`
- * conditions could skip them all. HAProxy accepts such a file, but maybe no client can connect.
+ * conditions could skip them all. HAProxy accepts such a file, although clients may be unable to
+ * connect.
  */
 export function requireBindLine(render: Render, path: string): Render {
   const checkedRender = (data: TemplateData) => {
@@ -145,14 +152,19 @@ interface Node {
   readonly original?: string
 }
 
-/** The keys of a value. `none`: it is a text or a number. `any`: every name is accepted. */
+/**
+ * The names that a template may use inside a value. `none`: the value is a text or a number, so it has
+ * no names. `any`: every name is accepted.
+ */
 type Names = NameTree | 'none' | 'any'
 
 interface NameTree {
   readonly [name: string]: Names
 }
 
-/** The key for the names in the items of a list. No template can use this key. */
+/**
+ * The special key in a `NameTree` that holds the names of a list's items. No template can use this key.
+ */
 const ITEM = '[]'
 
 /** Returns data with every name that a template can use. Each pool has one server. */

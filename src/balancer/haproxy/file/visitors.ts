@@ -1,8 +1,14 @@
-/** The lines of a frontend that treat visitors as untrusted: their share of connections, and their headers. */
+/**
+ * The lines of a frontend that protect against untrusted visitors. They limit each visitor's
+ * connections, and clean up the headers of requests.
+ */
 import { type BalancerConfig, frontendNameOf, STREAMS_TABLE, VISITORS_TABLE } from '../config/config.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
-/** `gpc0_rate` counts the requests of an address that come with `X-Forwarded-For`, for `muster doctor`. */
+/**
+ * The sections with the stick tables that count the connections and HTTP/2 streams of each address.
+ * `gpc0_rate` counts an address's requests with `X-Forwarded-For`, for `muster doctor`.
+ */
 export const TABLE_LINES = [
   `backend ${VISITORS_TABLE}`,
   '    stick-table type ipv6 size 100k expire 1m store conn_cur,gpc0_rate(1m)',
@@ -12,10 +18,16 @@ export const TABLE_LINES = [
 
 /** The expression that identifies a visitor. An IPv6 visitor has a whole /64 network. */
 const VISITOR = 'src,ipmask(32,64)'
-/** The share of `maxconn` from which addresses are limited. Below it, none is, because many users can share one address. */
+/**
+ * The share of `maxconn` above which HAProxy limits the connections of each address. Below it there is
+ * no limit, because many users can share one address.
+ */
 export const NEARLY_FULL = 0.8
 
-/** Returns the lines that limit connections. While HAProxy is nearly full, an address gets no more than are still free. */
+/**
+ * Returns the lines that limit the connections of each address. While HAProxy is nearly full, one
+ * address may have at most as many connections as are still free.
+ */
 export function limitLines(
   frontend: FrontendSettings,
   config: BalancerConfig,
@@ -38,8 +50,9 @@ export function limitLines(
 }
 
 /**
- * Limits the open HTTP/2 requests of an address. One connection carries 100 of them, and each needs a
- * connection to a server. If a user's line has taken `track-sc1`, these lines have no effect.
+ * Returns the lines that limit the open HTTP/2 requests of an address. One client connection carries 100
+ * requests, and each request needs a connection to a server. These lines have no effect if a user's line
+ * already uses `track-sc1`.
  */
 export function streamLimitLines(maxconn: number): string[] {
   const hasTooMany = `{ ${VISITOR},table_conn_cur(${STREAMS_TABLE}) gt ${Math.floor(maxconn / 2)} }`
@@ -52,10 +65,15 @@ export function streamLimitLines(maxconn: number): string[] {
 /** A `.` or `..` between slashes, in any spelling that an application may resolve. No browser sends one. */
 const DOT_SEGMENT = String.raw`(/|\\|%2f|%5c)(\.|%2e){1,2}(/|\\|%2f|%5c|;|%3b|$)`
 
-/** A name or an address, and a port. Applications read `evil.test,shop.test` or `shop.test:@evil.test` as another name. */
+/**
+ * Matches a valid `Host` header: a name or an address, and an optional port. Other values are refused,
+ * because applications read `evil.test,shop.test` or `shop.test:@evil.test` as another host.
+ */
 const HOST = String.raw`^([A-Za-z0-9_.-]{0,254}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{0,5})?$`
 
-/** Makes sure that routes and the user's rules see the same host and path as the application. */
+/**
+ * Returns the lines that make routes and the user's rules see the same host and path as the application.
+ */
 export function targetLines(frontend: FrontendSettings, { extra }: BalancerConfig): string[] {
   const ownLines = [...Object.values(extra.frontends), ...Object.values(extra.pools)].flat()
   const hasPathRules =
@@ -90,14 +108,18 @@ const PROXY_HEADERS = [
   'x-(url-)?scheme',
   'front-end-https',
 ].map(pattern => pattern.replaceAll('-', '[-_.]'))
-/** The headers that are never passed on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). The id is set again later. */
+/**
+ * The headers that are never passed on. CGI turns `Proxy` into `HTTP_PROXY` (httpoxy). `X-Request-Id` is
+ * set again by a later rule.
+ */
 const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
-/** Muster looks for the visitor behind this many trusted proxies. */
+/** The maximum number of trusted proxies in a chain that Muster skips to find the visitor's address. */
 const PROXIES_MAX = 3
 
 /**
- * Removes what a visitor says about himself, and sets `X-Forwarded-Proto`, `-Host` and `X-Request-Id`.
- * Behind trusted proxies, `src` becomes the visitor's address. `option forwardfor` then writes `X-Forwarded-For`.
+ * Returns the lines that remove the proxy headers that a visitor can forge. They also set
+ * `X-Forwarded-Proto`, `-Host` and `X-Request-Id`. Behind trusted proxies, `src` becomes the visitor's
+ * address. `option forwardfor` then writes `X-Forwarded-For`.
  */
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
@@ -115,9 +137,12 @@ export function forwardedLines(frontend: FrontendSettings, config: BalancerConfi
   ]
 }
 
-/** Fits UUIDs, Base64 and the ids of the usual CDNs. It has no space, quote or control character. */
+/**
+ * Matches a valid `X-Request-Id`: UUIDs, Base64 and the ids of the usual CDNs. It allows no space, quote
+ * or control character.
+ */
 const REQUEST_ID = '^[A-Za-z0-9_.:;=+/@|-]{2,128}$'
-/** Frontend rules run once for a request, so all its attempts have the same id. */
+/** The rule that generates a request's id. Frontend rules run only once, so all retries keep that id. */
 const NEW_ID = 'http-request set-var(txn.muster_id) uuid'
 
 const SET_PROTO = 'http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]'
@@ -125,8 +150,9 @@ const SET_HOST = 'http-request set-header X-Forwarded-Host %[req.fhdr(host)]'
 const DIRECT_LINES = [NEW_ID, deleteLine([...PROXY_HEADERS, ...FORBIDDEN_HEADERS]), SET_PROTO, SET_HOST]
 
 /**
- * The visitor is the last address in `X-Forwarded-For` that is no trusted proxy. He may have written
- * the addresses before it himself.
+ * Returns the header rules for a balancer behind trusted proxies. The visitor is the last address in
+ * `X-Forwarded-For` that is not a trusted proxy. Earlier addresses are ignored, because the visitor may
+ * have forged them.
  */
 function proxiedLines(): string[] {
   const lines = [

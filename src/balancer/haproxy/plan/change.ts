@@ -35,7 +35,7 @@ export interface Observation extends Running {
 
 const COMPARED_FIELDS = ['ip', 'port', 'weight', 'admin', 'isUp'] as const
 
-/** Tells whether all that a plan depends on has stayed the same. */
+/** Tells whether two observations of HAProxy are equal in everything that a plan depends on. */
 export function isSameHaproxy(before: Observation | undefined, now: Observation): boolean {
   if (before === undefined || before.workerPid !== now.workerPid || before.file !== now.file)
     return false
@@ -86,7 +86,10 @@ export function planFor(
   }
 }
 
-/** Plans only the changes of servers that HAProxy already has, and that keep their names. */
+/**
+ * Plans the part of a change that needs no reload. It covers only the servers that HAProxy already has,
+ * and that keep their names.
+ */
 export function planWithoutReload({ wanted }: Change, observed: Observation): Plan {
   const { servers, loaded } = observed
   const renamed = renamedServers(observed, wanted)
@@ -112,7 +115,10 @@ export function idOf({ text, plan: planned }: Change): string {
   return createHash('sha256').update(all).digest('hex').slice(0, 12)
 }
 
-/** Marks servers as down again in a new worker, which first assumes that all are up. */
+/**
+ * Returns the commands that mark servers as down again after a reload. A new worker first assumes that
+ * all servers are up.
+ */
 export function healthDownCommands(
   before: Observation,
   { servers, loaded }: Observation,
@@ -155,7 +161,10 @@ function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget
   return { ...first, ...SETTINGS_STAY, isConditional: true }
 }
 
-/** Keeps all settings. Even the address stays, because requests to it may still run. */
+/**
+ * The fields of a `ServerTarget` that changes no setting. Even the address stays, because requests to it
+ * may still run.
+ */
 const SETTINGS_STAY = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
 
 function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {

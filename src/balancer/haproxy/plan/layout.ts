@@ -17,14 +17,14 @@ export interface CompiledConfig {
 }
 
 /**
- * The server on a line of HAProxy's file. `free`: an unused slot. `unmanaged`: the template's
- * own.
+ * The server on a line of HAProxy's file. `free`: an unused slot. `unmanaged`: a fixed server of the
+ * user's template, which belongs to no member.
  */
 export type ServerOnLine = Readonly<Server> | 'free' | 'unmanaged'
 export type ServerFinder = (backend: string) => (line: ServerLine) => ServerOnLine
 
 interface RenderedFile {
-  /** All data that the text depends on, except the configuration. */
+  /** The cache key: all data that the text depends on, except the configuration. */
   readonly key: string
   readonly text: string
   readonly structure: Structure
@@ -52,7 +52,10 @@ export class Layout {
   #lastFile: RenderedFile | undefined
   #staticServers: StaticServers | undefined
 
-  /** @param descriptors HAProxy's limit @param before the previous layout's slots */
+  /**
+   * @param descriptors HAProxy's limit of open files
+   * @param before the previous layout's slots
+   */
   constructor(config: BalancerConfig, render: Render, descriptors: number, before?: SlotsByPool) {
     this.config = config
     this.usesSlots = render.usesSlots === true
@@ -67,7 +70,7 @@ export class Layout {
     )
   }
 
-  /** All servers keep their slots. */
+  /** Returns a layout for another configuration. All servers keep their slots. */
   withConfig({ config, render }: CompiledConfig): Layout {
     return new Layout(config, render, this.#descriptors, this.#slots)
   }
@@ -101,7 +104,11 @@ export class Layout {
     this.#slots.get(wanted.pool)?.release(endpoint)
   }
 
-  /** Records a slot of HAProxy, for example `slot1`. @param endpoint undefined if it is free */
+  /**
+   * Records which server a running HAProxy, or its file, has in a slot.
+   * @param server the slot's name, for example `slot1`
+   * @param endpoint the server's `ip:port`. Undefined if the slot is free
+   */
   adoptSlot(pool: string, server: string, endpoint: string | undefined): void {
     const number = Number(/^slot(\d{1,5})$/.exec(server)?.[1])
     if (!this.usesSlots || Number.isNaN(number)) return
@@ -116,7 +123,7 @@ export class Layout {
   /**
    * Returns the name of a slot's current or last member.
    * @param server such as `web.unsafe/slot1`
-   * @param address only if the member has or had this address, such as `10.0.0.7:3000`
+   * @param address such as `10.0.0.7:3000`. If it is given, the slot's last address must be the same
    */
   memberInSlot(server: string, address?: string): string | undefined {
     const slot = this.#slots.get(poolOf(server))?.get(server.slice(server.indexOf('/') + 1))
@@ -159,7 +166,11 @@ export class Layout {
     }
   }
 
-  /** @returns undefined if only members have lines @throws TemplateError */
+  /**
+   * Returns the fixed servers that a user's template lists beside the servers of members.
+   * @returns undefined for a built-in template, and for a template with slots
+   * @throws TemplateError
+   */
   staticServers(): StaticServers | undefined {
     if (this.identifiesMembers) return undefined
     return (this.#staticServers ??= new StaticServers(this.render, this.config))
@@ -189,10 +200,12 @@ function serversInFile(servers: readonly Readonly<Server>[]): readonly Readonly<
 }
 
 /**
- * Returns a function that finds the server on a line of HAProxy's file: by address, or else by
- * name. The name of a static server counts only if its line has no IP address. If the line's backend belongs to a pool with
- * servers, it searches only this pool, otherwise all pools. If several servers match, it takes
- * the first one. A static line with `disabled` belongs to nobody, so that it stays off.
+ * Returns a function that finds which of these servers is on a line of HAProxy's file.
+ * - It matches by address, or else by name. A static line matches by name only if it has no IP address.
+ * - If the line's backend belongs to a pool with servers, only that pool is searched. Otherwise all
+ *   pools are.
+ * - If several servers match, the first is taken.
+ * - A static line with `disabled` matches no server, so that it stays disabled.
  */
 function finderByLine(servers: readonly Readonly<Server>[], statics?: StaticServers): ServerFinder {
   const anyPool = ''
@@ -238,7 +251,8 @@ interface Slot {
   /** The name of the member whose server is in the slot, or was there last. */
   member: string | undefined
   /**
-   * 1 for the first released slot, 2 for the next. 0: never released. The lowest is used first.
+   * The order in which slots were released: 1 for the first, 2 for the next, 0 if never. The free slot
+   * with the lowest number is used first.
    */
   releaseNumber: number
 }
@@ -259,9 +273,15 @@ export class SlotMap {
   readonly #slots: Slot[] = []
   readonly #byOccupant = new Map<string, Slot>()
   #releaseCount = 0
-  /** `assign` has added slots. So a reload comes anyway, and it shall bring the whole reserve. */
+  /**
+   * True if `assign` found no free slot and has added slots. That needs a reload anyway, so
+   * `growIfNeeded` then adds the full reserve of free slots.
+   */
   #hasRunOut = false
-  /** The slots that were free at the last release or growth. Without them, filling 5,000 slots takes a second. */
+  /**
+   * A cache of the free slots, rebuilt after each release or growth. Without it, filling 5,000 slots
+   * takes a second.
+   */
   #free:
     | { readonly bestLast: Slot[]; readonly byLastOccupant: Map<string | undefined, Slot> }
     | undefined
@@ -366,7 +386,10 @@ export class SlotMap {
   }
 }
 
-/** Returns 1.4 to 3 times the number of occupied slots, because each growth needs a reload. */
+/**
+ * Returns the number of slots that a pool grows to: 1.4 to 3 times its occupied slots. The reserve is
+ * large, because each growth needs a reload.
+ */
 function sizeFor(occupied: number): number {
   const factor = occupied < LARGE_POOL ? 3 : occupied < HUGE_POOL ? 2 : 1.4
   return Math.ceil((occupied * factor) / SLOTS_BLOCK) * SLOTS_BLOCK

@@ -13,7 +13,7 @@ import type { RuntimeCommand } from '../runtime/commands.ts'
 
 /** A server as HAProxy has it at one moment. */
 export type LiveServer = Pick<ObservedServer, 'ip' | 'port' | 'weight' | 'admin'> & {
-  /** Undefined if it is the same as in the loaded configuration. */
+  /** The server's connection limit. Undefined if it is the same as in the loaded configuration. */
   readonly maxconn?: number | undefined
   /** True if the server's checks pass. */
   readonly isUp?: boolean
@@ -26,13 +26,13 @@ export interface ServerTarget {
   readonly weight: number | undefined
   readonly maxconn: number | undefined
   /**
-   * Undefined if the server copies another server's state (`track`), or if the user wrote its
-   * line.
+   * The administrative state. Undefined if the server copies another server's state (`track`), or if the
+   * user wrote its line.
    */
   readonly admin: Admin | undefined
   /**
-   * When the server leaves maintenance, it counts as down until it passes a check. A user's server
-   * also does so when it is no longer drained.
+   * If true, the server is marked as down when it leaves maintenance, until it passes a check. A server
+   * on a line of the user is also marked as down when its drain ends.
    */
   readonly startsDown?: boolean
   /** The owner of the server's line in the file. Undefined for a free slot. */
@@ -169,10 +169,10 @@ function cookieKeyChanges(loaded: Structure, wanted: Structure): RuntimeCommand[
 }
 
 /**
- * Finds the servers that are down and need `disabled` in the file. Otherwise a new worker assumes
- * that they are up, and `leastconn` even prefers them, because they have no connections. After
- * the reload, Muster enables these servers and marks them as down. Backends in which no other
- * server is up are left out.
+ * Finds the servers that are down and need `disabled` in the file. Otherwise a new worker assumes that
+ * they are up, and `leastconn` even prefers them, because they have no connections. After the reload,
+ * Muster enables these servers and marks them as down. The function skips backends in which no other
+ * server is up.
  * @returns for example `web/slot1`, in the order of the file
  */
 export function serversToDisableInFile(running: Running, wanted: Wanted): string[] {
@@ -225,7 +225,10 @@ function afterReload(running: Running, wanted: Wanted): RuntimeCommand[] {
   return [...phases.out, ...phases.settings, ...phases.states, ...healthCommands]
 }
 
-/** Lists servers as `web 10.0.0.2:3000`, not by name: a new template may change the names. */
+/**
+ * Lists the `ready` servers that match, in the form `web 10.0.0.2:3000`. Server names are not used,
+ * because a new template may change them.
+ */
 function endpointsOf({ servers }: Running, matches: (server: LiveServer) => boolean): Set<string> {
   const endpoints = new Set<string>()
   for (const [server, live] of servers)

@@ -15,12 +15,12 @@ interface Backend {
   readonly numbered: readonly Pick<ServerLine, 'key' | 'name'>[]
 }
 
-/** `status` lists no more servers of one `server-template`. */
+/** The maximum number of servers of one `server-template` line that the status lists. */
 const NUMBERED_MAX = 1_000
 
 /**
- * The servers that a user's template lists itself, beside its loops over members. A member with
- * such a line is not listed again.
+ * The static servers: fixed `server` lines in a user's template, outside its loops over members. If a
+ * member's server has such a line, the loops leave that server out.
  */
 export class StaticServers {
   readonly #byPool = new Map<string, Backend[]>()
@@ -33,7 +33,7 @@ export class StaticServers {
   readonly #render: Render
   /** The keys of the servers, such as `web/app-1`. */
   readonly keys = new Set<string>()
-  /** Values of `id` that members' servers cannot have. */
+  /** The `id` values of the static servers. The servers of members cannot use them. */
   readonly ids = new Set<number>()
 
   /** @throws TemplateError */
@@ -58,7 +58,10 @@ export class StaticServers {
     }
   }
 
-  /** Tells whether a member's server cannot have this name. The name may be its cookie, too. */
+  /**
+   * Tells whether a static server already uses this name, as its name or as its cookie value. A member's
+   * server cannot have such a name.
+   */
   isTaken(name: string): boolean {
     const isNumbered = (prefix: string) =>
       name.startsWith(prefix) && /^\d+$/.test(name.slice(prefix.length))
@@ -71,13 +74,16 @@ export class StaticServers {
     return pools?.length === 1 ? pools[0] : undefined
   }
 
-  /** Returns the static servers beside the members of a pool, in its first backend. */
+  /** Returns the static servers in the first backend that lists the members of this pool. */
   of(pool: string): readonly Pick<ServerLine, 'key' | 'name'>[] {
     const [backend] = this.#byPool.get(pool) ?? []
     return backend === undefined ? [] : [...backend.lines, ...backend.numbered]
   }
 
-  /** Tells whether a pool has static lines, and all are `disabled`, such as those of a page for maintenance. */
+  /**
+   * Tells whether a pool has static servers, and all of them are `disabled`. An example is a server for
+   * a maintenance page.
+   */
   areDisabled(pool: string): boolean {
     const { lines, numbered } = this.#byPool.get(pool)?.[0] ?? { lines: [], numbered: [] }
     return lines.length > 0 && numbered.length === 0 && lines.every(({ disabled }) => disabled)
@@ -89,7 +95,10 @@ export class StaticServers {
     return backends.length > 0 && backends.every(({ lines }) => lines.some(isLineOf(server)))
   }
 
-  /** @returns a place such as `haproxy.cfg.hbs:12`, if all static lines of the server are `disabled` */
+  /**
+   * Returns where the template disables a server, such as `haproxy.cfg.hbs:12`. Undefined unless the
+   * server has static lines, and all of them are `disabled`.
+   */
   disabledAt(server: Member): string | undefined {
     const backends = this.#byPool.get(server.pool) ?? []
     const own = backends.flatMap(({ lines, conditional }) =>
@@ -124,7 +133,11 @@ export class StaticServers {
   }
 }
 
-/** A line with a host name as address is compared by the server's name. */
+/**
+ * Returns a function that tells whether a line is for this member's server. Lines are compared by
+ * address. If a line's address is a host name, the line's server name is compared with the member's
+ * name.
+ */
 function isLineOf({ host, ip, port }: Member): (line: ServerLine) => boolean {
   return line => {
     if (line.ipWithoutPort !== undefined) return line.ipWithoutPort === ip
@@ -138,7 +151,10 @@ export function renderSample(render: Render, config: BalancerConfig) {
   return { samples, text: render(templateData(config, samples, new Map(), 1)) }
 }
 
-/** @param index gives each sample its own address, in the range for benchmarks (RFC 2544) */
+/**
+ * Makes up a server for a pool, to see where a template puts the servers of members.
+ * @param index gives each sample its own address, in the range for benchmarks (RFC 2544)
+ */
 function sampleServer(pool: string, index: number): TemplateServer {
   const name = `muster-sample-${index}`
   const ip = `198.18.${(index >> 8) % 256}.${index % 256}`

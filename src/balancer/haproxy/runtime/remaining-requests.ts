@@ -7,9 +7,12 @@ import { statisticsByServer, sessionsOn } from './statistics.ts'
 export interface RemainingRequests {
   /** Number of running and waiting requests and tunnels. */
   readonly sessions: number
-  /** The same number for each `backend/server` that has or had the address. */
+  /** The number of `sessions` of each `backend/server` that has or had the address. */
   readonly servers: ReadonlyMap<string, number>
-  /** The age of each request, in whole seconds as ms. It includes its connection's pause before it. Empty if unknown. */
+  /**
+   * The age of each request in ms, precise to a second. It includes the time for which the connection
+   * was idle before the request. Empty if unknown.
+   */
   readonly agesMs: readonly number[]
   /** Time since the last request, ms. Undefined if there was none, or if unknown. */
   readonly quietMs: number | undefined
@@ -22,7 +25,10 @@ export interface RemainingRequests {
 /** Maps `ip:port` to servers that had the address before, and may still have its requests. */
 export type FormerServers = ReadonlyMap<string, readonly string[]>
 
-/** Returns the endpoints of members for a `backend/server` that has another port in HAProxy, or none. */
+/**
+ * Returns the `ip:port`s that members announce for a `backend/server` to which the template has given
+ * another port, or no port. Undefined for all other servers.
+ */
 export type EndpointsOf = (server: string) => readonly string[] | undefined
 
 export const NO_REQUESTS: RemainingRequests = {
@@ -37,9 +43,9 @@ export const NO_REQUESTS: RemainingRequests = {
 /**
  * Counts the requests of one worker.
  * @param texts answers to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
- * @param former is used only for endpoints that no server in traffic has. The
- * state and `quietMs` of former servers are ignored, because these servers may have another
- * address now
+ * @param former the servers that had each endpoint before. They count only if no server outside
+ * maintenance has the endpoint now. The state and `quietMs` of former servers are ignored, because these
+ * servers may have another address now
  * @returns the requests to each endpoint, by `ip:port`
  */
 export function remainingRequests(

@@ -3,11 +3,15 @@ import type { ObservedServer } from '../../pool/index.ts'
 /** Shows all servers of all backends: -1 means all, and 4 means only servers. */
 export const SHOW_STATISTICS = 'show stat -1 4 -1'
 
-/** The most servers that are queried one by one. One query for all is faster if more are wanted, or if HAProxy has fewer. */
+/**
+ * The maximum number of servers that are queried one by one. A single query for all servers is faster if
+ * more servers are needed. It is also faster if HAProxy has at most this many servers in total.
+ */
 const SINGLE_QUESTIONS_MAX = 200
 
 /**
- * Returns the commands that show the servers with these IP addresses. All 14,000 lines of a large pool have 4 MB.
+ * Returns the `show stat` commands for the servers with these IP addresses. A query for all servers can
+ * be expensive: the 14,000 lines of a large pool are 4 MB.
  * @param states the answer to `show servers state`
  */
 export function showStatisticsOf(ips: ReadonlySet<string>, states: string): string[] {
@@ -76,13 +80,19 @@ function countersOf(row: StatRow) {
     requests: count('stot'),
     /** Answers with 5xx, from a server or from HAProxy. In mode tcp: connections that no server took. */
     errors: isHttp ? count('hrsp_5xx') : count('econ'),
-    /** Requests whose connection HAProxy has closed without an answer. No column counts them. */
+    /**
+     * Requests whose connection HAProxy has closed without an answer. `show stat` has no column for
+     * them.
+     */
     unanswered: isHttp ? ended - answersIn(row) : 0,
     /** Answers from a server or from HAProxy. A client that leaves can get a 400 that it never sees. */
     answers: isHttp ? answersIn(row) : ended,
     /** Requests whose client has left before the end of the answer. */
     clientAborts: isHttp ? count('cli_abrt') : 0,
-    /** An answer that breaks off counts in both. Other events count in only one of them. */
+    /**
+     * HAProxy's `eresp`. An answer that breaks off counts both here and in `serverAborts`. Other
+     * failures count in only one of the two.
+     */
     responseErrors: count('eresp'),
     serverAborts: count('srv_abrt'),
     /** Requests that wait now, because the servers have reached their `maxconn`. */
@@ -136,24 +146,28 @@ function answersIn(row: StatRow): number {
   return ANSWER_COLUMNS.reduce((sum, column) => sum + numberIn(row(column)), 0)
 }
 
-/** The sessions of a server that wait for no answer. No counter has them. */
+/** The sessions of a server that are not waiting for its answer. `show stat` has no counter for them. */
 export interface LongSessions {
   /** WebSockets, for example. */
   readonly tunnels: number
   /** Answers that have begun, such as event streams and downloads. */
   readonly streams: number
-  /** Requests that the client has not sent to their end. */
+  /** Requests whose body the client is still sending. */
   readonly uploads: number
 }
 
 /** HAProxy's analyser `AN_RES_HTTP_XFER_BODY`. It runs from the headers of an answer to its end. */
 const FORWARDS_BODY = 0x400_0000
-/** The flags for the end of a request: `CF_EOI` of its channel in version 2.6, later `SC_FL_EOI` of the client's side. */
+/**
+ * HAProxy's flags that show that a request was received completely. Version 2.6 sets `CF_EOI` on the
+ * request's channel. Later versions set `SC_FL_EOI` on the client's side.
+ */
 const REQUEST_END = { channel: 0x4000_0000, client: 0x2 }
 
 /**
- * Counts the long sessions of each `backend/server` in the answer to `show sess`. In a tunnel, HAProxy analyses
- * neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions of mode tcp look so.
+ * Counts the long sessions of each `backend/server` in the answer to `show sess`. In a tunnel, HAProxy
+ * analyses neither direction any more (`an=00h`; seen in versions 2.6 and 3.2). All sessions in mode tcp
+ * look like tunnels.
  */
 export function parseLongSessions(sessions: string): Map<string, LongSessions> {
   const found = new Map<string, LongSessions>()
@@ -207,7 +221,7 @@ function statisticsOf(row: StatRow) {
   }
 }
 
-/** HAProxy writes -1 as an unsigned number if a result does not come from a check. */
+/** The `check_duration` of a result that does not come from a check. It is -1 as an unsigned number. */
 const NO_DURATION = '18446744073709551615'
 
 function checkOf(row: StatRow) {
@@ -267,7 +281,7 @@ function millisecondsIn(text: string): number | undefined {
   return /^\d{1,12}$/.test(text) ? Number(text) * 1000 : undefined
 }
 
-/** One visitor's address, or his IPv6 network, in the answer to `show table`. */
+/** An entry in the answer to `show table`: one visitor's address, or one IPv6 network. */
 export interface Visitor {
   readonly address: string
   readonly connections: number

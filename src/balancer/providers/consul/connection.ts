@@ -1,4 +1,7 @@
-/** Finds the way to Consul in `providers.consul`, and in the variables of Consul's own command. */
+/**
+ * Builds the connection to Consul from `providers.consul` and from the environment variables of Consul's
+ * CLI.
+ */
 import {
   asksForTls,
   type Connection,
@@ -11,7 +14,10 @@ import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 8500
 
-/** Reads the token and the certificates anew. @throws an error for the operator */
+/**
+ * Returns the connection settings for Consul. Each call reads the token and the certificates again.
+ * @throws an error with a message for the operator
+ */
 export async function connectToConsul({ settings, env }: RegistryAccess): Promise<Connection> {
   const given = settings.consul ?? {}
   const needsTls = readFlag(env, 'CONSUL_HTTP_SSL') === true

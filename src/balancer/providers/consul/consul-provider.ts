@@ -14,8 +14,8 @@ import { ConsulInstance } from './health.ts'
 type Wish = NonNullable<From['consul']>
 
 /**
- * The time limit for asking Consul why instances have gone. The new list waits for it; a usual
- * `shutdown_delay` is longer.
+ * The time limit for asking Consul why instances have disappeared. The new server list is delayed by up
+ * to this time, which is shorter than a usual `shutdown_delay` in Nomad.
  */
 const LOOKUP_MS_MAX = 1_500
 const NODES_MAX = 64
@@ -24,8 +24,8 @@ export const startConsulProvider: StartProvider<Wish> = (wish, context, scope) =
   followRegistry(new ConsulRegistry(wish, context), context, scope)
 
 /**
- * Lists a service of Consul. No request is `stale`: a server that is cut off would tell an old list, and
- * nobody would be warned.
+ * Lists the instances of a Consul service. It never uses Consul's `stale` mode: a Consul server that is
+ * cut off would then return an old list, without any warning.
  */
 class ConsulRegistry implements Registry {
   readonly provider = 'consul'
@@ -36,7 +36,7 @@ class ConsulRegistry implements Registry {
   readonly #port: number
   /** The instances of the last list. */
   #listed: readonly ConsulInstance[] = []
-  /** The `host:port` of the servers that took requests last. */
+  /** The `host:port` of the servers that were last in traffic. */
   #served: ReadonlySet<string>
 
   constructor(wish: Wish, context: PoolContext) {
@@ -88,8 +88,9 @@ class ConsulRegistry implements Registry {
   }
 
   /**
-   * Nomad removes an instance just before it stops it, and never drains it. But instances also go when
-   * the Consul agent of their node leaves. So this returns only those whose node is still there.
+   * Returns the instances in `gone` that Nomad is stopping. Nomad deregisters an instance just before it
+   * stops it, and never drains it. But instances also disappear when the Consul agent of their node
+   * leaves. So an instance counts as stopped only if its node is still in Consul.
    */
   async #stoppedOf(gone: readonly ConsulInstance[], signal: AbortSignal): Promise<ConsulInstance[]> {
     const ofNomad = gone.filter(({ isOfNomad }) => isOfNomad)
@@ -106,8 +107,9 @@ class ConsulRegistry implements Registry {
   }
 
   /**
-   * After a restart of Consul, all checks are critical until they have run. That must not drain a whole pool.
-   * So while no instance is ready, those that served last stay, unless a check has really failed.
+   * Returns the entries, but prevents that a restart of Consul drains the whole pool. After a restart,
+   * all checks are critical until they have run. So while no instance is ready, the instances that were
+   * last in traffic get the state `lost` and stay, unless their check has really run and failed.
    */
   #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')

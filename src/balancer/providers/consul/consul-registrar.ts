@@ -1,6 +1,7 @@
 /**
- * Announces services at an agent of Consul. An entry belongs to the one agent that has got it. So the registrar
- * stays with one address while that works. After a change of address, it deletes its entries at the others.
+ * Registers services with a Consul agent. An entry belongs to the Consul agent at which it was
+ * registered. So the registrar keeps using one address as long as that address works. After it has
+ * switched to another address, it deletes its entries at the other addresses.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -18,11 +19,20 @@ import { connectToConsul } from './connection.ts'
 
 /** The time limit for an answer. Consul's agent answers from its memory, also without a leader. */
 const ANSWER_MS = 3_000
-/** Consul's minimum. Until then, the entry of a dead host is critical. */
+/**
+ * Consul deletes an entry that has been critical for this long, such as the entry of a dead host. One
+ * minute is Consul's minimum.
+ */
 const DELETE_AFTER = '1m'
-/** Tells Muster's maintenance from an operator's. */
+/**
+ * The reason that Muster gives for maintenance mode. It distinguishes a drain from an operator's
+ * maintenance.
+ */
 const DRAIN_REASON = 'Muster drains it'
-/** The key in `Meta` with the address that has got the entry. Two addresses may lead to one agent. */
+/**
+ * The key in `Meta` that stores the Consul address through which the entry was registered. Two addresses
+ * may lead to the same Consul agent.
+ */
 const VIA = 'muster-via'
 
 const Service = z.object({
@@ -36,7 +46,7 @@ const Service = z.object({
 const Services = z.record(z.string(), Service.optional().catch(undefined))
 const Checks = z.record(z.string(), z.object({ Status: z.string(), Notes: z.string().optional() }))
 
-/** Sends a request to one agent. @param path follows `/v1/agent/` */
+/** Sends a request to one Consul agent. @param path the part of the path after `/v1/agent/` */
 type Ask = <T>(method: string, path: string, schema: z.ZodType<T>, more?: object) => Promise<T>
 
 export const createConsulRegistrar: CreateRegistrar = (place, context) =>
@@ -46,9 +56,9 @@ class ConsulRegistrar implements Registrar {
   readonly list: string
   readonly #service: string
   readonly #context: RegistrarContext
-  /** The name of the address that has the entries. */
+  /** The name of the Consul address at which the entries are registered now. */
   #current: string | undefined
-  /** The addresses that have no entry of this host. */
+  /** The Consul addresses at which this host's old entries have been deleted. */
   readonly #clean = new Set<string>()
   /** The addresses whose entries are being deleted. */
   readonly #cleaning = new Map<string, AbortController>()
@@ -81,7 +91,10 @@ class ConsulRegistrar implements Registrar {
     for (const cleaning of this.#cleaning.values()) cleaning.abort()
   }
 
-  /** Changes come before renewals, because a stop waits for them. */
+  /**
+   * Makes the entries at one Consul address match `instances`, and then renews their TTL checks. The
+   * changes come first, because a stopping service waits for them.
+   */
   async #setAt(endpoint: RemoteAddress, instances: readonly Registered[], signal: AbortSignal) {
     this.#cleaning.get(endpoint.name)?.abort()
     this.#clean.delete(endpoint.name)
@@ -112,7 +125,10 @@ class ConsulRegistrar implements Registrar {
     this.#current = endpoint.name
   }
 
-  /** Works in the background, because the address may be dead. The next `set` tries again. */
+  /**
+   * Deletes this host's entries at a Consul address that is no longer used. Runs in the background,
+   * because the address may be dead. After a failure, the next `set` tries again.
+   */
   async #cleanUp(endpoint: RemoteAddress): Promise<void> {
     const { name } = endpoint
     if (this.#clean.has(name) || this.#cleaning.has(name)) return

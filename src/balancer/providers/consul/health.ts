@@ -3,7 +3,7 @@ import * as z from 'zod'
 import { quoteLine } from '../../../base/tools/index.ts'
 import type { Entry } from '../registry.ts'
 
-/** Fails while the other agents of Consul do not reach the node's agent. */
+/** The ID of Consul's node check. It fails while other Consul agents cannot reach the node's agent. */
 const NODE_CHECK = 'serfHealth'
 const MAINTENANCE = /^_(?:node|service)_maintenance/
 
@@ -45,7 +45,10 @@ export const ConsulInstance = z
       tags: Service.Tags ?? [],
       node: Node.Node,
       isOfNomad: Service.ID.startsWith('_nomad-task-'),
-      /** True if all failing checks have never passed. Each check begins so, also after a restart of Consul. */
+      /**
+       * True if checks are failing, but none of them has ever passed. Each check starts as critical,
+       * also after a restart of Consul.
+       */
       isUnchecked: failing.length > 0 && failing.every(isNew),
     }
   })

@@ -8,10 +8,12 @@ import { searchNames } from './search.ts'
 
 type DnsFrom = NonNullable<From['dns']>
 
-/** The addresses of an SRV target are asked for again after their TTL, but at the latest after this time. */
+/** The longest time for which the addresses of an SRV target are cached, even if their TTL is longer. */
 const TARGET_MS_MAX = 30_000
 const LOOKUPS_MAX = 8
-/** A server with a longer name is named by its first label. */
+/**
+ * If an SRV target's name is longer than this, only its first DNS label is used in the server's name.
+ */
 const NAME_LENGTH_MAX = 48
 
 /** Lists the addresses of a name, or the targets of its SRV records. */
@@ -24,7 +26,10 @@ class DnsRegistry implements Registry {
   readonly list: string
   readonly #from: DnsFrom
   readonly #context: PoolContext
-  /** The first name of the search list that had records. The next one may be another service. */
+  /**
+   * The first name from the resolver's search list that had records. Only this name is queried from then
+   * on, because the next name in the list may belong to another service.
+   */
   #fullName: string | undefined
   #targets = new Map<string, { readonly ips: readonly string[]; readonly dueMs: number }>()
   readonly #held = new Map<string, { readonly entry: Entry; readonly seenAtMs: number }>()
@@ -94,7 +99,10 @@ class DnsRegistry implements Registry {
     return { entries, refused: problems, whyEmpty: 'its SRV record has no target' }
   }
 
-  /** A target keeps its addresses while the name server fails. @returns a sentence for each target without any */
+  /**
+   * Resolves the SRV targets to addresses. If a lookup fails, the target keeps its previous addresses.
+   * @returns an error text for each target that has no address
+   */
   async #lookUp(names: readonly string[], servers: NameServers): Promise<string[]> {
     const { clock } = this.#context
     const queue = new JobQueue(LOOKUPS_MAX)

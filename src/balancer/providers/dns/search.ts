@@ -1,4 +1,7 @@
-/** Returns the names to ask for, in the order of resolv.conf(5). Node's resolver ignores `search` and `ndots`. */
+/**
+ * Expands a name with the search domains, and returns the candidates in the order of resolv.conf(5).
+ * Node's resolver ignores `search` and `ndots`, so this function applies them.
+ */
 export function searchNames(name: string, resolvConf: string): string[] {
   if (name.endsWith('.')) return [name.slice(0, -1)]
   const lines = resolvConf.split('\n').map(line =>

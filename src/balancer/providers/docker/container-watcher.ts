@@ -50,12 +50,15 @@ import {
 
 /** The longest pause between two listings of the containers. A listing finds the changes that no event has reported. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
-/** The pause while the engine does not answer, and after an event. */
+/** The pause before the next listing while the engine does not answer, and after an event. */
 const RETRY_MS = 1_000
-/** The pause while a container is not ready. It grows from look to look. */
+/** The first pause between listings while a container is not ready. It grows up to `UNREADY_MS_MAX`. */
 const UNREADY_MS_MIN = 100
 const UNREADY_MS_MAX = 3_000
-/** Most applications listen within this time. */
+/**
+ * The time that a new container gets to open its port. After that, a silent port is reported as a
+ * problem. Most applications listen within this time.
+ */
 const START_MS = 10_000
 const LIST_MS_MAX = 10_000
 const MISSED_SECONDS = 10
@@ -76,7 +79,10 @@ const EVENTS = [
   'health_status',
 ]
 
-/** Finds the containers of this host. Resolves when those that are ready are known, at the latest after a second. */
+/**
+ * Starts to watch the containers of this host. Resolves when it is known which of them are ready, or
+ * after one second at the latest.
+ */
 export async function watchContainers(
   {
     docker,
@@ -97,22 +103,26 @@ export async function watchContainers(
 }
 
 /**
- * Watches the containers of this host that others have started, for example by `docker run`. Their labels say which
- * requests they want. If the engine does not answer, the last known containers stay.
+ * Watches the containers on this host that Muster has not started, for example those from `docker run`.
+ * Their labels say which requests they should get. While the engine does not answer, the last known
+ * containers are kept.
  */
 export class ContainerWatcher {
   readonly #engine: DockerClient
   readonly #host: LabelHost
   readonly #deps: Deps
   readonly #changes: Listeners
-  /** The known containers, by id and name. Without this cache, each container would cost one more request. */
+  /**
+   * Caches the inspected data of each container, by ID and name. Without the cache, each listing would
+   * cost one more request for each container.
+   */
   #known = new Map<string, Known>()
-  /** The oldest container is first. */
+  /** The containers with labels from the last listing, oldest first. */
   #found: readonly FoundContainer[] = []
   #hasLooked = false
   /** The running containers, by id. */
   readonly #runs = new Map<string, Run>()
-  /** The ready servers for which the tags of this node have no room. */
+  /** The ready servers that do not fit into this node's tags. */
   #unannounced: readonly ServiceEndpoint[] = []
   #lastState = ''
   #problem: string | undefined
@@ -126,7 +136,10 @@ export class ContainerWatcher {
     this.#changes = new Listeners('containers', deps.log)
   }
 
-  /** Reports that `servers` or `routes` may have changed. @returns a function that ends the reports */
+  /**
+   * Calls the listener when servers or routes may have changed.
+   * @returns a function that removes the listener
+   */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
@@ -154,13 +167,16 @@ export class ContainerWatcher {
     )
   }
 
-  /** Returns the ready servers that all hosts reach, for the tags of this node. */
+  /** Returns the ready servers that other hosts can reach. This node announces them in its tags. */
   publishedServers(): ServiceEndpoint[] {
     const published = this.#servers().filter(({ isPublished }) => isPublished)
     return published.map(({ pool, hostPort, weight = 1 }) => ({ pool, port: hostPort, weight }))
   }
 
-  /** @param servers those of `publishedServers` for which the tags have no room. Balancers then ask for them */
+  /**
+   * Sets which of the `publishedServers` do not fit into the tags. Balancers request these servers from
+   * this agent instead.
+   */
   setUnannounced(servers: readonly ServiceEndpoint[]): void {
     if (JSON.stringify(servers) === JSON.stringify(this.#unannounced)) return
     this.#unannounced = servers
@@ -168,8 +184,9 @@ export class ContainerWatcher {
   }
 
   /**
-   * Returns the ready servers that are not in the tags, for this host's balancer. Undefined: the engine has not answered yet.
-   * @param host this node
+   * Returns the ready servers that this node's tags do not announce, for this host's own balancer.
+   * Returns undefined if the engine has not answered yet.
+   * @param host the name of this node
    */
   serversBesideTags(host: string): WantedServer[] | undefined {
     if (!this.#hasLooked) return undefined
@@ -191,21 +208,27 @@ export class ContainerWatcher {
   }
 
   /**
-   * Returns the routes of all containers. Also of those that have stopped, so that requests wait for the next start.
-   * Undefined: the engine has not answered yet.
+   * Returns the routes of all containers, or undefined if the engine has not answered yet. The routes of
+   * stopped containers are included, so that their requests wait for the next start.
    */
   routes(): RouteGroup[] | undefined {
     return this.#hasLooked ? routeGroupsOf(this.#found) : undefined
   }
 
-  /** Accounts for all containers with labels. @param isForOthers true for the balancers of other hosts */
+  /**
+   * Describes each container with labels: its routes, and why it gets no requests, if so.
+   * @param isForOthers true to describe the containers as the balancers of other hosts see them
+   */
   containers(isForOthers = false): LabeledContainer[] {
     return this.#found
       .slice(0, CONTAINERS_MAX)
       .map(container => describe(container, this.#runs.get(container.id), isForOthers))
   }
 
-  /** Returns all that the balancers of other hosts need. Undefined: the engine has not answered yet. */
+  /**
+   * Returns the routes, containers and unannounced servers for the balancers of other hosts. Returns
+   * undefined if the engine has not answered yet.
+   */
   forOtherHosts(): (HostContainers & { readonly routes: RouteGroup[] }) | undefined {
     if (!this.#hasLooked) return undefined
     const routes = routeGroupsOf(this.#found.map(seenFromOutside))
@@ -228,7 +251,7 @@ export class ContainerWatcher {
     return [{ code: 'containers-unseen', problem: this.#problem }, ...aboutLabels]
   }
 
-  /** Starts to look at the containers. Resolves after the first look. */
+  /** Starts to watch the containers. Resolves after the first listing, or after `FIRST_LOOK_MS_MAX`. */
   async start(scope: Scope): Promise<void> {
     // An engine that hangs must not hold up the end of the agent.
     scope.run(signal => Promise.race([this.#run(signal), aborted(signal)]))
@@ -323,7 +346,10 @@ export class ContainerWatcher {
     return true
   }
 
-  /** Tells what keeps a running container from being ready, if the engine sends no event at its end. */
+  /**
+   * Returns what a running container still needs to become ready: an open port, or a passed health
+   * check. Covers only the conditions that must be polled, because the engine sends no event for them.
+   */
   #waitsFor({ id, servers, health }: FoundContainer): 'port' | 'check' | undefined {
     const run = this.#runs.get(id)
     if (run === undefined || health === 'unhealthy') return undefined
@@ -352,7 +378,10 @@ export class ContainerWatcher {
     this.#reportChange()
   }
 
-  /** Runs the health check of a container that starts. The engine runs the first one only after a whole interval. */
+  /**
+   * Runs the health check of a starting container now. The engine would run the first check only after a
+   * whole interval.
+   */
   async #check({ id, check }: FoundContainer, run: Run, signal: AbortSignal): Promise<void> {
     if (check === undefined || run.isChecking || (run.lastCheck?.ExitCode ?? 1) <= 0) return
     run.isChecking = true
@@ -388,7 +417,7 @@ export class ContainerWatcher {
     }))
   }
 
-  /** Finds the services of Swarm that have labels. Only a manager tells them. */
+  /** Finds the Swarm services that have labels. Only the engine of a Swarm manager lists services. */
   async #readSwarm(signal: AbortSignal): Promise<FoundContainer[]> {
     const services = await this.#engine
       .ask('GET', '/services', ListedService.array(), { signal, timeoutMs: RETRY_MS })
@@ -407,7 +436,10 @@ export class ContainerWatcher {
     return new Map(await Promise.all(unhealthy.map(read)))
   }
 
-  /** Returns undefined if the container has just been removed. */
+  /**
+   * Inspects a new container and its image, and parses its labels. Returns undefined if the container
+   * has just been removed.
+   */
   async #learn(id: string, name: string): Promise<Known | undefined> {
     const container = await this.#inspect(id)
     if (container === undefined) return undefined

@@ -5,8 +5,9 @@ import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
 
 /**
- * Lists the containers with labels that are not in the tags of their host: those that only this host reaches, and
- * those for which the tags have no room. `routes` has the routes of all containers, from all hosts.
+ * The provider for containers with labels that the tags of their host do not announce. These are the
+ * containers that only this host can reach, and those that do not fit into the tags. The field `routes`
+ * holds the routes of all containers on all hosts.
  */
 export class DockerProvider implements Provider {
   readonly source = { provider: 'docker' }
@@ -28,7 +29,7 @@ export class DockerProvider implements Provider {
     this.others = others
   }
 
-  /** While the engine does not answer, the list has the containers that it has last told. */
+  /** Lists the servers. While the engine does not answer, uses the containers that it reported last. */
   list(): Listing {
     const own = this.watcher === undefined ? [] : this.watcher.serversBesideTags(this.#node)
     const others = this.others.servers()

@@ -8,16 +8,16 @@ import type { DockerProvider } from './docker-provider.ts'
 import { otherBalancers, routesVersionIn } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
 
-/** HAProxy or another agent may be restarting. */
+/** The pause before a failed task is tried again. HAProxy or another agent may be restarting. */
 const RETRY_MS = 5_000
-/** After this time, a host that is not in the ring is gone. */
+/** This long after the agent's start, the saved routes of hosts that are not in the ring are dropped. */
 const UNKNOWN_MS_MAX = 60_000
 
 interface FollowDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange'>
-  /** True while a default pool answers 404. */
+  /** True while a frontend's default pool answers 404, because it has never had a server. */
   readonly hasUnusedPool: () => boolean
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
@@ -26,7 +26,7 @@ interface FollowDeps {
   readonly onSettings: (listener: () => void) => () => void
 }
 
-/** Changes the balancer whenever containers of this or another host ask for other routes. */
+/** Reconfigures the balancer whenever the routes in container labels change, on this or another host. */
 export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Scope): void {
   const { routes, others, watcher: containers } = docker
   const { serf, configuring, clock } = deps
@@ -77,7 +77,10 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   update()
 }
 
-/** Says that balancers of other hosts cannot learn the host names in labels, if there are any. */
+/**
+ * Returns an alert if containers on this host have routes that other balancers cannot fetch, because
+ * there is no ring key.
+ */
 export function routeAlerts(
   containers: ContainerWatcher | undefined,
   serf: Pick<GossipBackend, 'local' | 'members'>,
@@ -89,7 +92,10 @@ export function routeAlerts(
     : []
 }
 
-/** Notes what a member's status and tag say. @returns true if the member must be asked for its routes */
+/**
+ * Updates the stored routes and alerts of a member from its status and its tag `routes`.
+ * @returns true if the member must be asked for its routes
+ */
 function noteMember(
   { name, status, tags }: SerfMember,
   docker: DockerProvider,
@@ -111,7 +117,10 @@ function noteMember(
   return false
 }
 
-/** Takes the routes and containers of members. @throws the first failure, after all have been asked */
+/**
+ * Asks members for their routes and containers, and stores the answers.
+ * @throws the first failure, after all members have been asked
+ */
 async function askForRoutes(
   names: readonly string[],
   { routes, others }: DockerProvider,
@@ -138,7 +147,10 @@ function forget(member: string, { routes, others }: DockerProvider): void {
   others.set(member)
 }
 
-/** Returns a function that runs `task`, and after an error again. Calls while it runs cause one more run. */
+/**
+ * Returns a function that starts `task`. If the task fails, it is tried again after `RETRY_MS`. Calls
+ * during a run are merged into one more run.
+ */
 function repeated(
   task: () => Promise<void>,
   failed: string,

@@ -22,16 +22,21 @@ import {
 } from '../../routes/index.ts'
 import type { ContainerReason } from '../../routes/sentences.ts'
 
-/** The part of a container that only changes with its name. */
+/** The facts about a container that can be cached, because they change only if it is renamed. */
 export interface Known {
   readonly reading: ParsedLabels
   readonly project: string | undefined
   readonly service: string | undefined
   /** The command of its health check. */
   readonly check?: readonly string[] | undefined
-  /** The id of the container whose address and ports it has: mostly its own. Undefined for a service of Swarm. */
+  /**
+   * The ID of the container whose address and ports this container uses. Usually that is its own ID.
+   * Undefined for a Swarm service.
+   */
   readonly networkId?: string
-  /** The reasons why other hosts do not reach its ports, by port. Also known while the container is stopped. */
+  /**
+   * Maps each port that other hosts cannot reach to the reason. Also set while the container is stopped.
+   */
   readonly unpublished: ReadonlyMap<number, ContainerReason>
 }
 
@@ -40,7 +45,7 @@ export interface FoundContainer extends Known {
   readonly name: string
   readonly image?: string | undefined
   readonly health?: LabeledContainer['health']
-  /** Undefined while it runs. */
+  /** Why the container is not running, such as stopped or paused. Undefined while it runs. */
   readonly standstill: ContainerReason | undefined
   /** The container's servers that have an address. */
   readonly servers: readonly ContainerServer[]
@@ -51,32 +56,38 @@ export interface ContainerServer extends LabeledServer {
   readonly ip: string
   /** The port at `ip`. */
   readonly hostPort: number
-  /** True if other hosts reach it, too. */
+  /** True if other hosts can reach this server, too. */
   readonly isPublished: boolean
-  /** The port in the container, if `port` is the host's side of a published one. */
+  /**
+   * The port inside the container. Set only if the labels wrongly name the host's side of a published
+   * port.
+   */
   readonly innerPort?: number | undefined
 }
 
-/** The facts that the agent has found out about a container since its start. */
+/** The results of the agent's probes and health checks since a container has started. */
 export interface Run {
   readonly sinceMs: number
   /** The pools whose port has answered. */
   readonly answering: Set<string>
-  /** The problems of the other ports, by pool, once a start has taken long. */
+  /** Maps a pool to the error of its port's probe. Set only if the container takes long to start. */
   readonly silent: Map<string, string>
   /** The last run of its health check, by the agent or by the engine. */
   lastCheck?: CheckResult | undefined
   isChecking?: boolean
 }
 
-/** The facts about this node that decide what becomes of labels. */
+/** The facts about this node that affect how labels are interpreted. */
 export interface LabelHost {
   /** The address of this node in the ring. */
   readonly ip: string
   readonly isExposedByDefault: boolean
 }
 
-/** @param network the container itself, or the one whose network it shares */
+/**
+ * Builds a container's `Known` facts from the inspected container and image.
+ * @param network the container itself, or the container whose network it shares
+ */
 export function knownOf(
   name: string,
   container: InspectedContainer,
@@ -115,7 +126,11 @@ export function knownOf(
   }
 }
 
-/** Returns undefined if the service has no labels beside those of its containers. */
+/**
+ * Represents a Swarm service as a container whose routes are refused, so that the operator learns why
+ * its labels have no effect. Returns undefined if the service has no routing labels apart from those
+ * that its containers also have.
+ */
 export function swarmServiceOf(
   name: string,
   labels: Record<string, string>,
@@ -141,7 +156,10 @@ export function swarmServiceOf(
   }
 }
 
-/** @param network the container itself, or the one whose network it shares */
+/**
+ * Combines a container's `Known` facts with its current state from the engine's list.
+ * @param network the container itself, or the container whose network it shares
+ */
 export function foundOf(
   name: string,
   known: Known,
@@ -197,7 +215,11 @@ export function seenFromOutside(container: FoundContainer): FoundContainer {
   return { ...container, reading: { ...reading, routes } }
 }
 
-/** Accounts for all that the labels ask for. @param isForOthers true for the balancers of other hosts */
+/**
+ * Describes a container for reports: each route and port in its labels, with the reason if it gets no
+ * requests.
+ * @param isForOthers true to describe the container as the balancers of other hosts see it
+ */
 export function describe(
   container: FoundContainer,
   run: Run | undefined,
@@ -287,7 +309,7 @@ function locate(
     : { ...server, ip, hostPort: server.port, isPublished: false, innerPort }
 }
 
-/** True if other hosts reach a port that is published on this address. */
+/** True if other hosts can reach a port that is published on `ip`. */
 function isOpenIp(ip: string, hostIp: string): boolean {
   return ['', '0.0.0.0', hostIp].includes(ip)
 }

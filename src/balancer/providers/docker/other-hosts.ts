@@ -8,7 +8,7 @@ import type { ProviderAlert } from '../sentences.ts'
 
 const Saved = z.array(z.tuple([z.string(), HostContainers]))
 
-/** The containers with labels of the other members, as these have last told them to this balancer. */
+/** Stores the containers with labels that each other member has last reported to this balancer. */
 export class OtherHosts {
   readonly #serf: Pick<GossipBackend, 'local' | 'members'>
   readonly #file: StateFile<z.output<typeof Saved>>
@@ -25,7 +25,10 @@ export class OtherHosts {
     this.#changes = new Listeners('containers', log)
   }
 
-  /** Reads what the previous agent knew. Never throws: the members are asked again. */
+  /**
+   * Loads the containers that this agent saved before its restart. Never throws: if the file cannot be
+   * read, the members are asked again.
+   */
   async load(): Promise<void> {
     this.#told = new Map(await this.#file.read().catch(() => undefined))
   }
@@ -34,7 +37,7 @@ export class OtherHosts {
     return this.#changes.add(listener)
   }
 
-  /** Lists the members of which something is known. */
+  /** Returns the names of the members for which containers or a problem are stored. */
   names(): string[] {
     return [...this.#told.keys(), ...this.#problems.keys()]
   }
@@ -43,7 +46,7 @@ export class OtherHosts {
     return this.#told.get(member)?.version
   }
 
-  /** @param told undefined: the member has no containers with labels */
+  /** Stores a member's containers. @param told undefined if the member has no containers with labels */
   set(member: string, told?: HostContainers): void {
     this.#problems.delete(member)
     if (told === undefined && !this.#told.has(member)) return
@@ -58,7 +61,7 @@ export class OtherHosts {
     this.#changes.notify()
   }
 
-  /** @param problem undefined: the member does not need to be asked now */
+  /** Records why a member cannot be asked for its containers. @param problem undefined clears it */
   setProblem(member: string, problem?: ProviderAlert): void {
     if (problem === undefined) this.#problems.delete(member)
     else this.#problems.set(member, problem)

@@ -1,13 +1,19 @@
-/** Follows a list in Consul or Nomad. Both hold a request until the list is newer than the index in it. */
+/**
+ * Follows a list in Consul or Nomad with blocking queries. The server delays its answer until the list
+ * is newer than the index in the request.
+ */
 import type { IncomingHttpHeaders } from 'node:http'
 import * as z from 'zod'
 import type { HttpClient, HttpRequest } from '../../../base/outbound/index.ts'
 
-/** The longest wait of a blocking query. An index from before a loss of data waits that long, so a list can be that old. */
+/**
+ * The longest wait of a blocking query. If the server has lost its data, a query with an old index waits
+ * for the whole time. So a list can be out of date for this long.
+ */
 const WAIT = '30s'
 const ANSWER_MS_MAX = 45_000
 
-/** Nomad answers `null` for some empty lists. */
+/** A list of any items. `null` is read as empty, because Nomad sends it for some empty lists. */
 export const AnyList = z
   .array(z.unknown())
   .nullable()
@@ -16,7 +22,7 @@ export const AnyList = z
 export interface ListAnswer {
   readonly items: readonly unknown[]
   readonly headers: IncomingHttpHeaders
-  /** The index has grown since the last answer of this query. It goes back after a loss of data. */
+  /** True if the index has grown since the last answer to this query. It falls after a loss of data. */
   readonly isNewer: boolean
 }
 

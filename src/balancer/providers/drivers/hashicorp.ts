@@ -1,4 +1,7 @@
-/** Reads the variables that Consul and Nomad treat alike. All functions throw an error for the operator. */
+/**
+ * Reads the environment variables that have the same form in Consul and Nomad. All errors have a message
+ * for the operator.
+ */
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
@@ -8,7 +11,7 @@ const CA_FILES_MAX = 1_000
 
 type Env = Readonly<Record<string, string | undefined>>
 
-/** Reads the files for TLS. Each setting beats its variable. */
+/** Reads the TLS files for Consul or Nomad. A setting in `given` overrides its environment variable. */
 export async function readToolTls(
   tool: 'CONSUL' | 'NOMAD',
   given: Parameters<typeof readTls>[0],
@@ -28,7 +31,7 @@ export async function readToolTls(
   return { ...tls, ca: await readAuthorities(directory, `${tool}_CAPATH`) }
 }
 
-/** Makes the header for `user` or `user:password`. */
+/** Makes the header for HTTP basic authentication. @param account `user` or `user:password` */
 export function basicAuthHeader(account: string | undefined): Record<string, string> {
   if (account === undefined) return {}
   const whole = account.includes(':') ? account : `${account}:`

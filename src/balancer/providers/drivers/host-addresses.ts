@@ -2,7 +2,7 @@ import { lookup } from 'node:dns/promises'
 import { isIPv4 } from 'node:net'
 import { type Clock, JobQueue } from '../../../base/tools/index.ts'
 
-/** The system's resolver tells no TTL. */
+/** The interval at which a name is resolved again. It is fixed: the system's resolver returns no TTL. */
 const REFRESH_MS = 30_000
 const RETRY_MS = 5_000
 /** The limit of concurrent lookups. Each blocks one of Node's four threads, which also read files. */
@@ -12,11 +12,13 @@ interface Host {
   ip: string | undefined
   /** The error code of the last lookup, such as `ENOTFOUND`. */
   failure: string | undefined
-  /** Infinite during a lookup. */
+  /** The clock time of the next lookup. Infinity while a lookup runs. */
   dueMs: number
 }
 
-/** Looks up host names as other programs of this host do. A name keeps its address while lookups fail. */
+/**
+ * Resolves host names with the system's resolver. If a lookup fails, the name keeps its last address.
+ */
 export class HostAddresses {
   readonly #clock: Clock
   readonly #lookup: (name: string) => Promise<readonly string[]>
@@ -30,13 +32,16 @@ export class HostAddresses {
     for (const [name, ip] of known) this.#hosts.set(name, { ip, failure: undefined, dueMs: 0 })
   }
 
-  /** Both fields are undefined until the first lookup has ended. */
+  /** Returns a name's address and last error. Both are undefined until its first lookup has ended. */
   get(name: string): Readonly<Pick<Host, 'ip' | 'failure'>> {
     const { ip, failure } = this.#hosts.get(name) ?? {}
     return { ip, failure }
   }
 
-  /** Forgets all other names. Resolves when those that were due have been looked up. Never throws. */
+  /**
+   * Sets the names to keep resolved, and forgets all other names. Resolves when the lookups that were
+   * due have ended. Never throws.
+   */
   async follow(names: readonly string[]): Promise<void> {
     const hostOf = (name: string): Host =>
       this.#hosts.get(name) ?? { ip: undefined, failure: undefined, dueMs: 0 }

@@ -1,6 +1,8 @@
 import { networkInterfaces } from 'node:os'
 
-/** Returns the addresses of all interfaces. In a container, those on overlay networks are among them. */
+/**
+ * Returns the IP addresses of all network interfaces. In a container, this includes overlay networks.
+ */
 export function ownIps(): string[] {
   return Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
 }

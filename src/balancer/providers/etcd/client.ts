@@ -1,4 +1,7 @@
-/** Talks to the JSON gateway of etcd 3.4 or newer. Its numbers are texts, and it leaves defaults out. */
+/**
+ * A client for the JSON gateway of etcd 3.4 or newer. The gateway sends numbers as strings, and omits
+ * fields that have their default value.
+ */
 import * as z from 'zod'
 import { type Clock, quoteLine } from '../../../base/tools/index.ts'
 import { HttpClient, StatusError } from '../../../base/outbound/index.ts'
@@ -6,7 +9,10 @@ import { ENTRIES_MAX } from '../entries.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { connectionTo, loginTo } from './connection.ts'
 
-/** The lifetime of a watch. A quiet watch looks like a dead one, so a new list shows regularly that etcd lives. */
+/**
+ * A watch is ended after this time, and the keys are listed again. A watch without events looks the same
+ * as a dead connection, so the new list proves that etcd is alive.
+ */
 const WATCH_MS = 15_000
 
 const int64 = z.string().regex(/^-?\d{1,19}$/)
@@ -27,7 +33,10 @@ const WatchLine = z.union([
   }),
 ])
 
-/** Adds a slash to a prefix that ends in a name. Otherwise `/services/web` would take `/services/web2`, too. */
+/**
+ * Appends a slash to a prefix that ends in a letter or digit. Otherwise `/services/web` would also match
+ * `/services/web2`.
+ */
 export function toPrefix(written: string): string {
   return /[\p{L}\p{N}]$/u.test(written) ? `${written}/` : written
 }
@@ -38,10 +47,10 @@ export class EtcdClient {
   readonly #access: RegistryAccess
   readonly #right: string
   readonly #http: HttpClient
-  /** The header with the token. It is empty if etcd wants none, and undefined before the login. */
+  /** The header with the login token. Undefined before the login, and empty if etcd needs no token. */
   #headers: Readonly<Record<string, string>> | undefined
 
-  /** @param right names the right that the calls need, such as `read on the prefix /services/web/` */
+  /** @param right the permission that the calls need, for errors: `read on the prefix /services/web/` */
   constructor(access: RegistryAccess & { readonly clock: Clock }, right: string) {
     this.#clock = access.clock
     this.#access = access
@@ -49,14 +58,19 @@ export class EtcdClient {
     this.#http = new HttpClient(access.clock, () => connectionTo(access))
   }
 
-  /** Returns the keys with a prefix, but at most one more than `ENTRIES_MAX`. */
+  /**
+   * Returns the keys that have the prefix, with their values. Returns at most `ENTRIES_MAX + 1` keys.
+   */
   async list(prefix: string, signal: AbortSignal) {
     const body = { ...rangeOf(prefix), limit: ENTRIES_MAX + 1 }
     const { header, kvs } = await this.#call('kv/range', body, Range, signal)
     return { revision: BigInt(header.revision), pairs: kvs }
   }
 
-  /** Yields the changes after the revision of a `list`. Returns when it is time for a new list. */
+  /**
+   * Yields the changes after `revision`, which comes from `list`. Ends when the caller should list
+   * again.
+   */
   async *watch(prefix: string, revision: bigint, signal: AbortSignal) {
     signal.throwIfAborted()
     const round = new AbortController()
@@ -107,7 +121,10 @@ export class EtcdClient {
     return Number(result.TTL) > 0
   }
 
-  /** A token ends after some minutes, at a restart of etcd, and at each change of roles. Then it logs in again. */
+  /**
+   * Calls etcd, and logs in again if the token is refused. A token expires after some minutes, at a
+   * restart of etcd, and at each change of roles.
+   */
   async #call<T>(path: string, body: object, schema: z.ZodType<T>, signal: AbortSignal): Promise<T> {
     const isNewLogin = this.#headers === undefined
     try {
@@ -138,7 +155,10 @@ export class EtcdClient {
     }
   }
 
-  /** etcd answers 200 and keeps the stream open, also if it has ended the watch. */
+  /**
+   * Returns the result in one line of a watch, or throws if etcd has ended the watch. Only the line
+   * shows that: etcd still answers 200, and keeps the stream open.
+   */
   #resultOf(line: z.output<typeof WatchLine>) {
     if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result
     this.#http.useNextAddress()
@@ -167,7 +187,10 @@ export class EtcdClient {
   }
 }
 
-/** Returns the range of all keys with this prefix. No byte of UTF-8 is 255, so the last byte can always be raised. */
+/**
+ * Returns the key range that covers this prefix. The range ends at the prefix with its last byte
+ * increased by 1. That cannot overflow, because UTF-8 has no byte 255.
+ */
 function rangeOf(prefix: string) {
   const end = Buffer.from(prefix)
   end.writeUInt8(end.readUInt8(end.length - 1) + 1, end.length - 1)

@@ -1,4 +1,4 @@
-/** Finds the way to etcd in `providers.etcd` and the variables of etcdctl. */
+/** Builds the connection to etcd from `providers.etcd` and the environment variables of etcdctl. */
 import {
   asksForTls,
   type Connection,

@@ -1,4 +1,4 @@
-/** The provider `etcd`: each key with a prefix is one server. */
+/** The provider `etcd`: each key below a given prefix describes one server. */
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'

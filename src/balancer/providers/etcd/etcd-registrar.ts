@@ -1,4 +1,4 @@
-/** Registers instances in etcd: one key for each, and one lease for all. */
+/** Registers instances in etcd. Each instance has its own key, and all keys share one lease. */
 import { formatAddress } from '../../../base/tools/index.ts'
 import { type CreateRegistrar, isIdOf, type Registered, TTL_MS } from '../registrar.ts'
 import { toStoredName } from '../stored-entries.ts'
@@ -30,7 +30,10 @@ export const createEtcdRegistrar: CreateRegistrar = (place, context) => {
   }
 }
 
-/** gRPC's resolver reads `Addr`. CoreDNS reads `host`, `port` and `weight`. */
+/**
+ * Returns the JSON value of an instance's key. The address is written in two forms: gRPC's resolver
+ * reads `Addr`, and CoreDNS reads `host`, `port` and `weight`.
+ */
 function valueOf({ ip, port, weight, tags, isDraining }: Registered): string {
   const Addr = formatAddress({ ip, port })
   return JSON.stringify({ Addr, host: ip, port, weight, tags, enabled: !isDraining })

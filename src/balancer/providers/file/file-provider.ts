@@ -17,16 +17,22 @@ import { HostAddresses } from '../drivers/host-addresses.ts'
 import { readTargets, type Target, type Targets } from './targets.ts'
 
 /**
- * The file is read by its path again and again. The kernel's reports of changes would miss a link that
- * is swapped, a directory that comes later, and all changes on a network disk.
+ * The interval at which the file is read. It is polled, because the kernel's change notifications would
+ * miss a swapped symlink, a directory that is created later, and all changes on a network disk.
  */
 const POLL_MS = 500
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
-/** The time limit for resolving new host names. The first list is then used without the missing ones. */
+/**
+ * The time limit for resolving new host names. After it, the first list is used without the names that
+ * are still unresolved.
+ */
 const LOOKUP_MS_MAX = 1_000
 const FIRST_LOOK_MS_MAX = 2_000
-/** To find out who can write a file may start two programs. */
+/**
+ * The pause before the permissions of an untrusted file are checked again. The check is expensive:
+ * finding out who can write a file may start two programs.
+ */
 const DISTRUST_MS = 5_000
 
 /** Lists the targets of a file in the format of Prometheus's `file_sd`. @param path absolute */
@@ -47,13 +53,21 @@ class FileProvider implements Provider {
   readonly #addresses: HostAddresses
   readonly #changes: Listeners<readonly PassCause[]>
   #listing: Listing = { unknown: 'it has not been read yet' }
-  /** A read that hangs keeps one of Node's four threads. So no second one begins. */
+  /**
+   * The read in progress. No second read starts meanwhile, because a read that hangs blocks one of
+   * Node's four threads.
+   */
   #reading: Promise<string> | undefined
-  /** The text of the last look, and its targets or its error. The text is checked again at `dueMs`. */
+  /**
+   * The text that was read last, and its targets or its error. An untrusted file is checked again at
+   * `dueMs`, even if its text is the same.
+   */
   #last: { readonly text: string; readonly found: Targets | string; readonly dueMs: number } | undefined
-  /** To make the same list of 10,000 targets at each look would take 5% of a core. */
+  /**
+   * Caches the last listing. Building it again at each poll would take 5% of a core for 10,000 targets.
+   */
   #made: { readonly found: Targets; readonly ips: string; readonly listing: Listing } | undefined
-  /** True if the last look found a list. */
+  /** True if the last poll found a usable list. */
   #wasGood = false
 
   constructor(path: string, context: PoolContext) {
@@ -142,7 +156,7 @@ class FileProvider implements Provider {
     return this.#last.found
   }
 
-  /** @returns the server, or why the target is none */
+  /** @returns the server, or a text that says why the target cannot be a server */
   #serverOf({ host, port, weight }: Target): WantedServer | string {
     const { ip, failure } =
       isIP(host) === 0 ? this.#addresses.get(host) : { ip: host, failure: undefined }

@@ -10,7 +10,10 @@ export interface Target {
   readonly weight: number
 }
 
-/** Each target and each label of a file is in one of these three lists, or it is the label `weight` or `__scheme__`. */
+/**
+ * The content of a targets file. Each target and each label of the file appears in one of these three
+ * lists, except for the supported labels `weight` and `__scheme__`.
+ */
 export interface Targets {
   readonly targets: readonly Target[]
   /** Says for each invalid target what is wrong with it. */
@@ -28,9 +31,11 @@ const QUOTED_CHARS_MAX = 80
 const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
 
 /**
- * @param defaultPort for targets without a port
- * @param usesTls whether the pool has `server_tls`. A target whose label `__scheme__` differs is refused
- * @returns the targets, or what is wrong with the text as a whole
+ * Parses a text in the format of Prometheus's `file_sd`.
+ * @param defaultPort the port for targets that have none
+ * @param usesTls whether the pool has `server_tls`. A target is refused if its label `__scheme__`
+ * disagrees
+ * @returns the targets, or an error text if the text as a whole is invalid
  */
 export function readTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
   const groups = groupsIn(text.trim()) // `trim` also removes a byte order mark
@@ -75,7 +80,10 @@ function parseJson(text: string): unknown {
   }
 }
 
-/** Go writes an empty list or map as null. */
+/**
+ * Returns what is wrong with a group of targets, if anything. Accepts null for `targets` and `labels`,
+ * because Go writes an empty list or map as null.
+ */
 function problemOfGroup(group: unknown): string | undefined {
   if (!isMap(group)) return 'is not a map'
   const { targets, labels, ...others } = group
@@ -101,7 +109,10 @@ function readTarget(written: unknown, label: unknown, defaultPort: number): Targ
   return { host, port: address.port, weight }
 }
 
-/** HAProxy reports an IPv6 address in its shortest form, and cannot use one with a zone. */
+/**
+ * Normalizes a host name to lower case, and an IP address to its shortest form, as HAProxy reports it.
+ * Returns undefined for an invalid host, and for an IPv6 address with a zone, which HAProxy cannot use.
+ */
 function shortHost(host: string): string | undefined {
   if (isIP(host) === 0) return HOST_NAME.test(host.toLowerCase()) ? host.toLowerCase() : undefined
   const bytes = host.includes('%') ? undefined : ipToBytes(host)

@@ -16,7 +16,7 @@ interface GossipDeps {
   /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
   readonly loopbackOf?: LoopbackOf
-  /** The number of each service's last complete deploy. */
+  /** Returns the sequence number of each service's last complete deploy, and reports its changes. */
   readonly completeDeploys: {
     numberOf(service: string): number
     onChange(listener: () => void): () => void
@@ -32,7 +32,7 @@ export class GossipProvider implements Provider {
   readonly #view: ServerView
   readonly #pings: MemberPings | undefined
   readonly #changes: Listeners<readonly PassCause[]>
-  /** Changes of members since the last report. */
+  /** The member events since the listeners were last notified. */
   #causes: PassCause[] = []
   #joinedAtMs: number | undefined
 
@@ -58,7 +58,10 @@ export class GossipProvider implements Provider {
     scope.defer(pings.onChange(report))
   }
 
-  /** Lists the servers, and begins to ping new members. The servers of a reaped member are in one more list. */
+  /**
+   * Lists the servers, and starts to ping new members. After a member is reaped, its servers are
+   * returned by one more call, and then no longer.
+   */
   list(): ServerList {
     const { serf, clock, completeDeploys } = this.#deps
     const all = serf.members()

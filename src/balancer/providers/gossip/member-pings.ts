@@ -12,18 +12,24 @@ import type { AdmissionRefusal } from '../../routes/sentences.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { isContainerAgent } from '../../../cluster/tags/index.ts'
 
-/** The pause between two pings. It grows with the silence: after 100 s it is the maximum. */
+/**
+ * The shortest pause between two pings. The pause grows while the member does not answer, and reaches
+ * `PAUSE_MS_MAX` after 100 s.
+ */
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
-/** The time without an answer after which an alert is raised. One lost packet is no reason for one. */
+/** An alert is raised after this time without an answer. A single lost packet must not raise it. */
 const WARN_AFTER_MS = 3_000
 
 interface PingsDeps {
   readonly clock: Clock
   readonly log: Log
   readonly ping: (member: string, address: Address) => Promise<PingResult>
-  /** True if gossip is encrypted. Otherwise an untrusted peer needs no recording to join, so a ping proves nothing. */
+  /**
+   * True if gossip is encrypted. Only then are new members pinged to detect replayed packets. Without a
+   * key, anyone can join anyway, so a ping would prove nothing.
+   */
   readonly hasRingKey: boolean
 }
 
@@ -40,9 +46,10 @@ interface Pinged {
 }
 
 /**
- * Pings agents where gossip is not enough (docs/decisions/0021): a new member until it answers,
- * because its gossip can be a recording. A failed member all the time, because only its agent can
- * bring its servers back. A container whose server is down, because it may have ended.
+ * Pings agents directly, in the cases where gossip is not enough (docs/decisions/0021):
+ * - A new member, until it answers, because its gossip could be replayed packets.
+ * - A failed member, continuously, because only its agent's answer can bring its servers back.
+ * - An agent in a container whose server is down, because the container may have ended.
  */
 export class MemberPings {
   readonly #deps: PingsDeps
@@ -55,12 +62,14 @@ export class MemberPings {
     this.#changes = new Listeners('pings', deps.log)
   }
 
-  /** Reports that `agentOf` may have changed. @returns a function that ends the reports */
+  /**
+   * Calls the listener when `agentOf` may have changed. @returns a function that removes the listener
+   */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
-  /** @param members the other members that have servers, or will have some */
+  /** Sets the members to track. @param members the other members that have or will have servers */
   follow(members: readonly SerfMember[]): void {
     const present = members.filter(({ status }) => status !== 'left')
     const names = new Set(present.map(({ name }) => name))
@@ -133,7 +142,7 @@ export class MemberPings {
       const result = await ping(name, pinged.address)
       if (signal.aborted) return
       const before = this.agentOf(name)
-      // An untrusted peer stays untrusted, even if it no longer refuses.
+      // After a refused ping, silence changes nothing: only an answer replaces `refused`.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
       if (this.agentOf(name) !== before) this.#changes.notify()

@@ -16,11 +16,12 @@ const WITHDRAWN_PER_MEMBER_MAX = 64
 const LOGGED_MAX = 1024
 
 /**
- * The default pool of Serf members with the tag `role=backend`, and the default port per pool.
+ * The settings with the defaults for plain Serf members that have the tag `role=backend`: their pool,
+ * and each pool's port.
  */
 type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
 
-/** Returns the address of this host's service with that port, if it listens only on loopback. */
+/** Returns the loopback address of this host's service on `port`, if the service listens only there. */
 export type LoopbackOf = (member: string, port: number) => string | undefined
 
 /**
@@ -34,12 +35,12 @@ export class ServerView {
   readonly #loopbackOf: LoopbackOf | undefined
   /** Maps a member's name to its servers, by `keyOf`. Includes withdrawn servers. */
   readonly #serversByMember = new Map<string, Map<string, WantedServer>>()
-  /** Has `member pool` for each host that has missed a deploy of a pool's service. */
+  /** Contains the key `MEMBER POOL` for each host that has missed a deploy of that pool's service. */
   #outdated = new Set<string>()
   readonly #logged = new Set<string>()
   #invalidTagCount = 0
 
-  /** @param ip this node's address. With a loopback address, all members are on this machine */
+  /** @param ip this node's address. If it is a loopback address, all members run on this machine */
   constructor(settings: SerfBackendDefaults, ip: string, log: Log, loopbackOf?: LoopbackOf) {
     this.#loopbackOf = loopbackOf
     this.#settings = settings
@@ -74,7 +75,10 @@ export class ServerView {
     return [...reapedServers, ...members.flatMap(member => this.#serversOfMember(member))]
   }
 
-  /** A host that comes back still has its old tags. So its servers are known as outdated before it knows that itself. */
+  /**
+   * Finds the hosts that have missed a deploy. A host that comes back still has its old tags. So the
+   * balancer sees that its servers are outdated, even before the host itself notices.
+   */
   #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(({ name, tags }) =>
       [...localReplicasIn(tags)].map(([service, local]) => ({

@@ -1,4 +1,6 @@
-/** Requests to the API server, in one namespace. An error names the right that is missing. */
+/**
+ * Sends requests to the Kubernetes API server, in one namespace. An error names the missing permission.
+ */
 import * as z from 'zod'
 import { type Clock, messageOf } from '../../../base/tools/index.ts'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
@@ -23,7 +25,7 @@ export class KubernetesApi {
   readonly #access: RegistryAccess
   readonly #namespace: string | undefined
 
-  /** @param namespace default: that of the context, or of the pod */
+  /** @param namespace default: the namespace of the kubeconfig's context, or of the agent's pod */
   constructor(clock: Clock, access: RegistryAccess, namespace: string | undefined) {
     this.#client = new HttpClient(clock, () => connectToKubernetes(access))
     this.#access = access
@@ -60,7 +62,7 @@ export class KubernetesApi {
     }
   }
 
-  /** Yields all events that have come together. */
+  /** Watches a resource. Yields the events in batches, as they arrive. */
   async *watch<T>(resource: Resource, given: Query, event: z.ZodType<T>, signal: AbortSignal) {
     const path = await this.#pathOf(resource)
     const query = { ...given, watch: 1, allowWatchBookmarks: 'true', timeoutSeconds: WATCH_MS / 1_000 }

@@ -1,4 +1,7 @@
-/** Finds the API server, and who the agent is there: settings, then `KUBECONFIG`, the pod's service account, `~/.kube/config`. */
+/**
+ * Finds the Kubernetes API server and the agent's credentials. The sources, in this order: the settings,
+ * `KUBECONFIG`, the pod's service account, `~/.kube/config`.
+ */
 import { isIPv6 } from 'node:net'
 import { join } from 'node:path'
 import {
@@ -15,7 +18,11 @@ const SERVICE_ACCOUNT = '/var/run/secrets/kubernetes.io/serviceaccount'
 
 type Access = Pick<RegistryAccess, 'settings' | 'env'> & Partial<Pick<PoolContext, 'distrustOf'>>
 
-/** Reads all files again, because tokens and certificates rotate. @throws an error for the operator */
+/**
+ * Returns the connection settings. Each call reads all files again, because tokens and certificates
+ * rotate.
+ * @throws an error with a message for the operator
+ */
 export async function connectToKubernetes(
   access: Access,
 ): Promise<Connection & { readonly namespace: string }> {

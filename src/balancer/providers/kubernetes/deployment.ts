@@ -1,15 +1,18 @@
-/** The deployment behind a service. */
+/** Finds and scales the Kubernetes deployment that runs the pods of a service. */
 import * as z from 'zod'
 import { type Clock, joinNames } from '../../../base/tools/index.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import type { KubernetesApi } from './api.ts'
 import { KubernetesService } from './slices.ts'
 
-/** The list of all deployments can have megabytes, so it is not read for each look. */
+/**
+ * The search for a service's deployment is repeated only at this interval, because the list of all
+ * deployments can have megabytes.
+ */
 const SEARCH_EVERY_MS = 30_000
 const SETTING = 'from.kubernetes.deployment'
 
-/** Names go into sentences. */
+/** An object's metadata. The name is restricted to safe characters, because it appears in messages. */
 const metadata = z.object({ name: z.string().regex(/^[\w.-]{1,253}$/) })
 
 const Deployment = z.object({
@@ -36,7 +39,7 @@ const Autoscaler = z.object({
 
 interface Names {
   readonly service: string
-  /** Default: the one whose pods the service selects. */
+  /** The name of the deployment. Default: the deployment whose pods the service selects. */
   readonly deployment?: string | undefined
 }
 
@@ -52,7 +55,10 @@ export class DeploymentWorkload implements Workload {
     this.#clock = clock
   }
 
-  /** Fails without the right to list autoscalers, because Muster might fight one. */
+  /**
+   * Reads the deployment's replicas, rollout and autoscaler. Fails if the agent may not list
+   * HorizontalPodAutoscalers, because Muster could otherwise work against one without knowing.
+   */
   async observe(signal: AbortSignal): Promise<WorkloadState> {
     const deployment = await this.read(signal)
     const { name } = deployment.metadata
@@ -81,7 +87,10 @@ export class DeploymentWorkload implements Workload {
     throw new Error(`namespace ${await this.#api.namespace()} has no deployment ${name}`)
   }
 
-  /** A switch from blue to green changes the selector. So it is read each time. */
+  /**
+   * Finds the name of the deployment whose pods the service selects. Reads the service's selector each
+   * time, because a blue-green switch changes it.
+   */
   async #search(signal: AbortSignal): Promise<string> {
     const { service: serviceName } = this.#names
     const service = await this.#api.get('services', serviceName, KubernetesService, signal)
@@ -113,7 +122,10 @@ export class DeploymentWorkload implements Workload {
   }
 }
 
-/** A rollout runs while pods of an older version exist. One that has failed never ends, so it does not count. */
+/**
+ * Describes the rollout in progress, if there is one. A rollout is in progress while pods of an older
+ * version exist. A failed rollout is ignored, because it never ends.
+ */
 function rolloutOf({ spec, status }: Deployment): string | undefined {
   const hasFailed = status.conditions.some(({ reason }) => reason === 'ProgressDeadlineExceeded')
   if (status.updatedReplicas >= status.replicas || hasFailed) return undefined

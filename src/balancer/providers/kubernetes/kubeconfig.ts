@@ -5,7 +5,7 @@ import * as z from 'zod'
 import { hasCode, quoteLine } from '../../../base/tools/index.ts'
 import { readSmallFile, readToken, type Tls } from '../../../base/outbound/index.ts'
 
-/** A cluster, and who the agent is there. */
+/** The address of a Kubernetes cluster, and the agent's credentials for it. */
 export interface KubeProfile {
   readonly server?: string | undefined
   readonly namespace?: string | undefined
@@ -13,7 +13,7 @@ export interface KubeProfile {
   readonly authorization?: string | undefined
 }
 
-/** A cluster, a user or a context, with the file that has it. */
+/** A cluster, user or context entry of a kubeconfig, with the file that it comes from. */
 interface Item {
   readonly file: string
   readonly title: string
@@ -27,7 +27,7 @@ const Kubeconfig = z
   .object({ 'current-context': z.string().nullish(), clusters: Items, users: Items, contexts: Items })
   .nullable()
 
-/** All other keys are refused. */
+/** The supported keys in each kind of kubeconfig entry. All other keys are refused. */
 const UNDERSTOOD: Readonly<Record<Kind, string>> = {
   context: 'cluster user namespace extensions',
   cluster:
@@ -44,15 +44,17 @@ const ADVICE: Readonly<Record<Kind, string>> = {
 interface KubeconfigOptions {
   /** Default: `current-context`. */
   readonly context: string | undefined
-  /** False if settings say who the agent is. */
+  /** False if Muster's settings provide the credentials. The kubeconfig's user is then not read. */
   readonly needsUser: boolean
   /** Throws if root must not read a file that the kubeconfig names. */
   readonly assertTrusted: (path: string) => void
 }
 
 /**
- * Reads one context. Of several files, the first one that has a name counts, and missing files are skipped.
- * @returns undefined if no file exists. @throws an error for the operator, which shows no secret
+ * Reads one context from kubeconfig files. If several files define the same name, the first file wins.
+ * Missing files are skipped.
+ * @returns undefined if no file exists
+ * @throws an error with a message for the operator, which shows no secret
  */
 export async function readKubeconfig(
   paths: readonly string[],
@@ -119,7 +121,7 @@ function textOf({ title, values }: Item, key: string): string | undefined {
   return value || undefined
 }
 
-/** A relative path begins at the kubeconfig that has it. */
+/** Returns the path in an entry's `key`. A relative path starts at the kubeconfig's directory. */
 function pathOf(item: Item, key: string): string | undefined {
   const path = textOf(item, key)
   return path && resolve(dirname(item.file), path)

@@ -48,8 +48,10 @@ class KubernetesRegistry implements Registry {
   }
 
   /**
-   * The service is not watched. It is read again with each new watch, and when its slices get other ports or are
-   * empty. That also finds an API server without its etcd, whose watches stay silent.
+   * Yields the service's endpoints after each change of its EndpointSlices. The Service object itself is
+   * not watched. It is read again with each new watch, and when the slices change their ports or are
+   * empty. That read also detects an API server that has lost its etcd, whose watches would just stay
+   * silent.
    */
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     let service: KubernetesService | undefined
@@ -63,7 +65,10 @@ class KubernetesRegistry implements Registry {
     }
   }
 
-  /** Ends if the last version may no longer be valid. The next call then lists all slices again. */
+  /**
+   * Lists the EndpointSlices, watches them, and yields all of them after each change. Ends when the last
+   * `resourceVersion` may no longer be valid. The next call then lists all slices again.
+   */
   async *#followSlices(signal: AbortSignal) {
     const labelSelector = `kubernetes.io/service-name=${this.#name}`
     const listed = await this.#api.list('endpointslices', { labelSelector }, Slice, signal)
@@ -89,7 +94,10 @@ class KubernetesRegistry implements Registry {
     }
   }
 
-  /** 410 says that the version is too old. That is no failure. */
+  /**
+   * Throws for an error event of a watch, except for 410. That code only says that the `resourceVersion`
+   * is too old, which is no failure.
+   */
   #endWith({ code, message }: { code: number; message?: string | undefined }): void {
     if (code === 410) return
     this.#api.useNextAddress()
@@ -115,7 +123,10 @@ class KubernetesRegistry implements Registry {
   }
 }
 
-/** Returns a text that changes when the service may have changed its ports, its families or its selector. */
+/**
+ * Returns a fingerprint of the slices. It changes when the service may have changed its ports, its IP
+ * families or its selector.
+ */
 function shapeOf(slices: readonly Slice[]): string {
   const used = slices.filter(({ endpoints }) => endpoints.length > 0)
   const shapes = new Set(used.map(({ addressType, ports }) => JSON.stringify([addressType, ports])))

@@ -34,7 +34,10 @@ const Endpoint = z.object({
   targetRef: z.object({ name: z.string().optional() }).nullish(),
 })
 
-/** A slice is read once, when it comes. So a change costs 100 endpoints, and not all of them. */
+/**
+ * Parses an EndpointSlice. Each slice is parsed only once, when it arrives. So a change costs the work
+ * for the 100 endpoints of one slice, and not for all endpoints of the service.
+ */
 export const Slice = z
   .object({
     metadata: z.object({ name: z.string(), resourceVersion: z.string() }),
@@ -68,7 +71,8 @@ function toEndpoint(given: unknown) {
 }
 
 /**
- * While no pod is ready, those that stop and still serve keep their requests, as with kube-proxy.
+ * Turns the endpoints of a service into entries. While no pod is ready, terminating pods that are still
+ * serving stay in traffic, as with kube-proxy.
  * @param wanted the name or the number of a port of the service
  * @throws if it is not clear which port is meant
  */
@@ -104,7 +108,10 @@ export function toEntries(
   return { entries, refused }
 }
 
-/** A service with two IP families lists each pod twice. */
+/**
+ * Returns a slice's endpoints, but leaves out pods in the service's second IP family. A dual-stack
+ * service lists each pod twice.
+ */
 function inFirstFamily(
   slice: Slice,
   { ipFamilies: [first] = [] }: KubernetesService,
@@ -114,7 +121,11 @@ function inFirstFamily(
   return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
 }
 
-/** Slices have the pods' own port numbers, under the names of the service's ports. @returns undefined if it has none */
+/**
+ * Returns the name of the service's port that the pool uses. Slices list the pods' port numbers under
+ * that name.
+ * @returns undefined if the service has no ports
+ */
 function portNameOf(
   { ports }: KubernetesService,
   wanted: string | number | undefined,

@@ -1,4 +1,6 @@
-/** Finds the way to Nomad in `providers.nomad`, and in the variables of Nomad's own command. */
+/**
+ * Builds the connection to Nomad from `providers.nomad` and the environment variables of Nomad's CLI.
+ */
 import {
   asksForTls,
   type Connection,
@@ -11,7 +13,10 @@ import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 4646
 
-/** Reads the token and the certificates anew. @throws an error for the operator */
+/**
+ * Returns the connection settings for Nomad. Each call reads the token and the certificates again.
+ * @throws an error with a message for the operator
+ */
 export async function connectToNomad({ settings, env }: RegistryAccess): Promise<Connection> {
   const given = settings.nomad ?? {}
   const endpoints = (given.address ?? [env['NOMAD_ADDR'] ?? '127.0.0.1']).map(address =>

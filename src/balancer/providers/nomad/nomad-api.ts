@@ -6,7 +6,10 @@ import { connectToNomad } from './connection.ts'
 
 type Right = 'read-job' | 'list-jobs' | 'scale-job'
 
-/** One namespace of Nomad. No request is `stale`, because a new server answers that with an empty list. */
+/**
+ * A client for one namespace of Nomad. It never uses Nomad's `stale` mode, because a new Nomad server
+ * answers a stale request with an empty list.
+ */
 export class NomadApi {
   readonly namespace: string
   readonly #region: string | undefined
@@ -18,7 +21,11 @@ export class NomadApi {
     this.#client = new HttpClient(context.clock, () => connectToNomad(context))
   }
 
-  /** @param right is named if Nomad refuses the request. @throws an error for the operator */
+  /**
+   * Sends a request to Nomad.
+   * @param right the ACL capability that the error names if Nomad refuses the request
+   * @throws an error with a message for the operator
+   */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>, right: Right = 'read-job'): Promise<T> {
     try {
       return (await this.#client.ask(this.#placed(request), schema)).value

@@ -11,13 +11,16 @@ import { NomadWorkload } from './nomad-workload.ts'
 type Wish = NonNullable<From['nomad']>
 
 /**
- * The time limit for asking Nomad why allocations have gone. The new list waits for it; a usual
- * `shutdown_delay` is longer.
+ * The time limit for asking Nomad why allocations have disappeared. The new server list is delayed by up
+ * to this time, which is shorter than a usual `shutdown_delay`.
  */
 const LOOKUP_MS_MAX = 1_500
 const JOBS_MAX = 16
 
-/** The list has no health. It has a task before that listens, so only the balancer's probe and checks decide. */
+/**
+ * One entry in Nomad's list of a service. It has no health status, and a task is listed before it
+ * listens. So only the balancer's probe and checks decide whether the task gets traffic.
+ */
 const Registration = z
   .object({
     ID: z.string(),
@@ -96,8 +99,8 @@ class NomadRegistry implements Registry {
   }
 
   /**
-   * Returns those instances whose allocations Nomad stops on purpose. The others may be on a node that is only cut off,
-   * or Nomad has lost its data.
+   * Returns the instances in `gone` whose allocations Nomad is stopping on purpose. The other instances
+   * may still run: their node may only be cut off, or Nomad may have lost its data.
    */
   async #stoppedOf(gone: readonly Registration[], signal: AbortSignal): Promise<Registration[]> {
     const jobs = [...new Set(gone.map(({ job }) => job))].slice(0, JOBS_MAX)
@@ -117,7 +120,10 @@ class NomadRegistry implements Registry {
   }
 }
 
-/** Nomad also wants to stop the allocations of a lost node. */
+/**
+ * True if an allocation has ended, or is being stopped on purpose. False on a lost node: Nomad marks
+ * those allocations to stop, too, but they may still run.
+ */
 function isStopped({ DesiredStatus, ClientStatus }: z.output<typeof Allocations>[number]): boolean {
   if (ClientStatus === 'lost' || ClientStatus === 'unknown') return false
   return DesiredStatus !== 'run' || ClientStatus === 'complete' || ClientStatus === 'failed'

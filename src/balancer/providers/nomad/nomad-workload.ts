@@ -5,7 +5,7 @@ import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'
 
-/** The limits of a search for the job: how many jobs it reads, and how often it is repeated. */
+/** The limit of jobs that one search for the service's job reads, and the pause between two searches. */
 const SEARCHED_JOBS_MAX = 50
 const SEARCH_PAUSE_MS = 30_000
 /** The time limit for asking Nomad whether an empty list is intended. The list waits for it. */
@@ -74,9 +74,11 @@ export class NomadWorkload implements Workload {
   readonly #api: NomadApi
   readonly #wish: WorkloadWish
   readonly #clock: Clock
-  /** The jobs that had the service last. They stay while it has no instance. */
+  /**
+   * The jobs that last ran instances of the service. They are kept while the service has no instance.
+   */
   #jobs: readonly string[] = []
-  /** The group had the count 0 when it was read last. */
+  /** True if the group's count was 0 when it was last read. */
   #isAsleep = false
   #nextSearchMs = Number.NEGATIVE_INFINITY
 
@@ -86,7 +88,7 @@ export class NomadWorkload implements Workload {
     this.#clock = clock
   }
 
-  /** Takes the job of each instance in a new list. */
+  /** Records which jobs run the service. @param jobs the job of each instance in a new list */
   noteJobs(jobs: readonly string[]): void {
     // A job at count 0 has no instance. Another job that takes the name must not be scaled in its place.
     const asleep = this.#isAsleep ? this.#jobs : []
@@ -109,7 +111,11 @@ export class NomadWorkload implements Workload {
     }
   }
 
-  /** @throws also if the group's block `scaling` forbids the number. Then the group is at that limit */
+  /**
+   * Sets the group's count.
+   * @throws also if the number is outside the limits in the group's `scaling` block. The count has then
+   * been set to the nearest limit
+   */
   async scaleTo(replicas: number, signal: AbortSignal): Promise<void> {
     const { job, group } = await this.#find(signal)
     const { Min = 0, Max = replicas } = group.Scaling ?? {}
@@ -128,7 +134,10 @@ export class NomadWorkload implements Workload {
       )
   }
 
-  /** False also if that is not known soon. Never throws. */
+  /**
+   * True if the group's count is 0. Returns false if Nomad fails or does not answer in time. Never
+   * throws.
+   */
   async isScaledToZero(signal: AbortSignal): Promise<boolean> {
     const found = await this.#find(signal, LOOKUP_MS_MAX).catch(() => undefined)
     return found?.group.Count === 0
@@ -182,8 +191,8 @@ export class NomadWorkload implements Workload {
   }
 
   /**
-   * Searches the jobs for the one that has the service. That is needed without an instance, as when an
-   * agent starts at count 0.
+   * Searches Nomad's jobs for the job that defines the service. This is needed when no instance shows
+   * the job, for example if the agent starts while the count is 0.
    */
   async #search(read: (id: string) => Promise<Job>, signal: AbortSignal): Promise<void> {
     if (this.#clock.nowMs() < this.#nextSearchMs) return

@@ -22,7 +22,7 @@ export type SwarmService = z.output<typeof SwarmService>
 
 export const Task = z.object({
   ID: id,
-  /** A global service has no slots. */
+  /** The task's replica number. Missing for a global service. */
   Slot: z.number().optional(),
   /** Missing until the task has a node. */
   NodeID: z.string().default(''),

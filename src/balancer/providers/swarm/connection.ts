@@ -1,4 +1,7 @@
-/** Finds the way to a manager in `providers.swarm`, and in the variables of the command `docker`. */
+/**
+ * Builds the connection to a Swarm manager from `providers.swarm` and the environment variables of
+ * Docker's CLI.
+ */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { hasCode } from '../../../base/tools/index.ts'
@@ -18,7 +21,10 @@ const ClientConfig = z.object({ currentContext: z.string().optional() })
 
 type Env = RegistryAccess['env']
 
-/** Reads the certificates anew. @throws an error for the operator */
+/**
+ * Returns the connection settings for Swarm. Each call reads the certificates again.
+ * @throws an error with a message for the operator
+ */
 export async function connectToSwarm(access: RegistryAccess): Promise<Connection> {
   const { settings, env } = access
   const given = settings.swarm ?? {}
@@ -39,7 +45,10 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
   return { endpoints, tls: isTlsInEnv ? await withFilesOfDocker(tls, env) : tls, headers: {} }
 }
 
-/** Returns `/v1.44` for `DOCKER_API_VERSION=1.44`. Without a prefix, each engine speaks its own version. */
+/**
+ * Returns the API's path prefix: `/v1.44` for `DOCKER_API_VERSION=1.44`. Without that variable the
+ * prefix is empty, and each engine uses its own API version.
+ */
 export function versionPrefix(env: Env): string {
   const version = env['DOCKER_API_VERSION']?.replace(/^v/, '')
   if (version === undefined) return ''
@@ -57,7 +66,7 @@ async function defaultAddress({ env, dockerSocket }: RegistryAccess): Promise<st
   return `unix://${dockerSocket}`
 }
 
-/** Returns the choice of `docker context use`. */
+/** Returns the Docker context that was selected with `docker context use`. */
 async function currentContext(env: Env): Promise<string | undefined> {
   try {
     const text = await readSmallFile(join(configDirectory(env), 'config.json'))
@@ -67,7 +76,9 @@ async function currentContext(env: Env): Promise<string | undefined> {
   }
 }
 
-/** Takes from `DOCKER_CERT_PATH` what the settings have not given. */
+/**
+ * Completes the TLS settings with the files in `DOCKER_CERT_PATH`. Values in `given` take precedence.
+ */
 async function withFilesOfDocker(given: Tls, env: Env): Promise<Tls> {
   const directory = env['DOCKER_CERT_PATH'] ?? configDirectory(env)
   const readIfThere = (name: string) =>

@@ -7,11 +7,14 @@ import { Node, SwarmService } from './answers.ts'
 import { connectToSwarm, versionPrefix } from './connection.ts'
 
 /**
- * Swarm has no events for the tasks of other nodes, so Muster asks. A task on an overlay network gets its SIGTERM
- * 2 s after Swarm has decided to stop it. This leaves most of that time for the open requests.
+ * The interval at which tasks are polled. Swarm sends no events for the tasks of other nodes. A task on
+ * an overlay network gets its SIGTERM 2 s after Swarm has decided to stop it. This short interval leaves
+ * most of those 2 s for the open requests.
  */
 const ROUND_MS = 500
-/** The client gives up long before. */
+/**
+ * The longest wait for a polling round. It is only a safeguard: the HTTP client times out much earlier.
+ */
 const ROUND_MS_MAX = 120_000
 
 /** A list whose items are checked later, one by one. */
@@ -23,12 +26,12 @@ const Items = z
 /** Swarm has no service with this name. */
 export class NoServiceError extends Error {}
 
-/** A client of Swarm's manager. The message of each error is a part of a sentence for the operator. */
+/** A client of Swarm's managers. Each error message fits into a sentence for the operator. */
 export class Manager {
   readonly #clock: Clock
   readonly #env: RegistryAccess['env']
   readonly #client: HttpClient
-  /** The next request for tasks, until it is sent. */
+  /** The next polling round, which services can still join. Cleared when its request is sent. */
   #round: Round | undefined
 
   constructor(clock: Clock, access: RegistryAccess) {
@@ -38,8 +41,9 @@ export class Manager {
   }
 
   /**
-   * Reads a service in the engine's own version, because an older one leaves fields of `Spec` out.
-   * @returns also the text of the answer. @throws NoServiceError
+   * Reads a service. Uses the engine's own API version, because an older version omits fields of `Spec`.
+   * @returns the parsed service, and the raw text of the answer
+   * @throws NoServiceError
    */
   async service(name: string, signal: AbortSignal) {
     const missing = () =>
@@ -55,7 +59,10 @@ export class Manager {
     return { service, text }
   }
 
-  /** Keeps the credentials for the image's registry. @param spec the whole `Spec`, as JSON */
+  /**
+   * Updates a service, and keeps its credentials for the image registry.
+   * @param spec the whole `Spec`, as JSON
+   */
   async update({ ID, Version }: SwarmService, spec: string, signal: AbortSignal): Promise<void> {
     const query = { version: Version.Index, registryAuthFrom: 'spec' }
     const body = Buffer.from(spec)
@@ -65,7 +72,7 @@ export class Manager {
     )
   }
 
-  /** Leaves out the nodes that are unknown, or cannot be read. */
+  /** Reads Swarm nodes by ID. Nodes that are unknown or cannot be parsed are left out. */
   async nodes(ids: readonly string[], signal: AbortSignal): Promise<Node[]> {
     const items = await this.#list('nodes', { id: ids }, signal)
     return items.flatMap(item => Node.safeParse(item).data ?? [])
@@ -76,8 +83,9 @@ export class Manager {
   }
 
   /**
-   * Waits for the next round, and returns the tasks of a service that Swarm wants to run. A round is one
-   * request for all services. Its answer has no old tasks, of which Swarm keeps four for each replica.
+   * Waits for the next polling round, and returns the service's tasks with the desired state `running`.
+   * A round is a single request for all services. It leaves out old tasks, of which Swarm keeps four for
+   * each replica.
    */
   async nextWantedTasks(serviceId: string, signal: AbortSignal): Promise<unknown[]> {
     this.#round ??= this.#startRound(signal)

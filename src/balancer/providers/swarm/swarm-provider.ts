@@ -11,12 +11,17 @@ import { hasStatus, Manager, NoServiceError } from './manager.ts'
 import { isWanted, toEntries } from './tasks.ts'
 import { serviceWorkload } from './workload.ts'
 
-/** The addresses of the nodes and of the balancer seldom change. */
+/**
+ * The interval at which the addresses of the nodes and the balancer are read again. They seldom change.
+ */
 const REFRESH_MS = 30_000
 
 type FromSwarm = NonNullable<From['swarm']>
 
-/** The pools of a balancer have the same settings. So they share a manager, and its rounds. */
+/**
+ * One `Manager` for each settings object. All pools of a balancer have the same settings, so they share
+ * a `Manager` and its polling rounds.
+ */
 const managers = new WeakMap<PoolContext['settings'], Manager>()
 
 export const startSwarmProvider: StartProvider<FromSwarm> = (from, context, scope) =>
@@ -42,7 +47,7 @@ class ServiceWatch {
   readonly #nodes = new Map<string, Node>()
   #ownIps: readonly string[] = []
   #refreshedAtMs = Number.NEGATIVE_INFINITY
-  /** The entries of the last look, by the ID of their task. */
+  /** The entries from the last poll, by task ID. */
   #entries: ReadonlyMap<string, Entry> = new Map()
 
   constructor(manager: Manager, from: FromSwarm, context: PoolContext, signal: AbortSignal) {
@@ -79,7 +84,10 @@ class ServiceWatch {
     }
   }
 
-  /** A manager that has lost its data does not know the service, either. But it also does not know the nodes. */
+  /**
+   * True if the failure means that the service was really removed. A manager that has lost its data also
+   * reports an unknown service. But such a manager does not know the nodes either, so this checks them.
+   */
   async #isRemoval(failure: unknown): Promise<boolean> {
     if (!hasStatus(failure, 404) && !(failure instanceof NoServiceError)) return false
     return (await this.#manager.nodes([...this.#nodes.keys()], this.#signal)).length > 0
@@ -95,7 +103,9 @@ class ServiceWatch {
     this.#ownIps = ownIps()
   }
 
-  /** Returns the tasks that Swarm wants, and the other tasks that have had an entry. */
+  /**
+   * Polls the tasks with the desired state `running`, plus all other tasks that had an entry last time.
+   */
   async #nextTasks(serviceId: string): Promise<unknown[]> {
     const wanted = await this.#manager.nextWantedTasks(serviceId, this.#signal)
     const wantedIds = new Set(wanted.map(idOf))
@@ -129,8 +139,8 @@ class ServiceWatch {
   }
 
   /**
-   * Reads the nodes of these tasks. A ready node with wanted tasks is not read again, because Swarm gives
-   * up the tasks of a node that goes down.
+   * Reads the Swarm nodes of these tasks. Skips a node that was ready, if its tasks still have the
+   * desired state `running`: Swarm would have changed that state if the node had gone down.
    */
   async #readNodesOf(tasks: readonly Task[]): Promise<void> {
     const isSure = (task: Task) =>

@@ -15,7 +15,7 @@ export interface TaskContext {
   readonly ownIps: readonly string[]
 }
 
-/** Returns for each task that serves its entry, or why it has none. The key is the ID of the task. */
+/** Maps the ID of each serving task to its entry, or to a text that says why it cannot be reached. */
 export function toEntries(tasks: readonly Task[], context: TaskContext): Map<string, Entry | string> {
   const running = tasks.filter(({ Status }) => Status.State === 'running')
   const filledSlots = new Set(running.filter(isWanted).flatMap(({ Slot }) => Slot ?? []))
@@ -38,7 +38,7 @@ export function isWanted(task: Task): boolean {
   return task.DesiredState === 'running'
 }
 
-/** @returns undefined if the task is no server any longer */
+/** Returns the state for a task's entry, or undefined if the task is no longer a server. */
 function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<number>) {
   const nodeState = node?.Status.State ?? 'down'
   if (isWanted(task)) return nodeState === 'ready' ? 'ready' : 'lost'
@@ -48,7 +48,7 @@ function stateOf(task: Task, node: Node | undefined, filledSlots: ReadonlySet<nu
   return task.DesiredState === 'shutdown' && !isReplaced ? 'lost' : undefined
 }
 
-/** @returns where the balancer reaches the task, or why it does not */
+/** @returns the address at which the balancer can reach the task, or a text that says why it cannot */
 function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
   const { port, network: chosen, ownIps } = context
   const nodeIp = node && ipOf(node)
@@ -81,7 +81,10 @@ function addressOf(task: Task, node: Node | undefined, context: TaskContext) {
   return `is out of reach: publish port ${port} with mode=host, or put the balancer on one of its networks (${listed}) and name that in from.swarm.network`
 }
 
-/** `Status.Addr` is where the leader sees a node's calls come from. For a manager, that can be 0.0.0.0 or 127.0.0.1. */
+/**
+ * Returns a Swarm node's IP address, and prefers its manager address. `Status.Addr` is only the source
+ * address that the leader sees. For a manager, that can be 0.0.0.0 or 127.0.0.1.
+ */
 function ipOf({ ManagerStatus, Status }: Node): string | undefined {
   return parseHostPort(ManagerStatus?.Addr ?? '', 0)?.host ?? Status.Addr
 }

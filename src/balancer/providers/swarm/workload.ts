@@ -4,11 +4,11 @@ import type { Workload, WorkloadState } from '../workload.ts'
 import type { SwarmService } from './answers.ts'
 import type { Manager } from './manager.ts'
 
-/** Swarm refuses an update if the service has changed since it was read. */
+/** The limit of tries to scale. Swarm refuses an update if the service has changed since it was read. */
 const TRIES_MAX = 3
 /**
- * The states of an update that block scaling. A new number resets the state, so a paused update would go on
- * with its bad version.
+ * Maps the update states that block scaling to their descriptions. Changing the replica count resets the
+ * update state, so a paused update would resume with its bad version.
  */
 const DEPLOYMENTS = new Map([
   ['updating', 'a rolling update'],
@@ -16,7 +16,7 @@ const DEPLOYMENTS = new Map([
   ['rollback_started', 'a rollback'],
   ['rollback_paused', 'a paused rollback'],
 ])
-/** Swarm has no autoscaler of its own. These labels switch on those of others. */
+/** The service labels that enable a third-party autoscaler. Swarm has no autoscaler of its own. */
 const AUTOSCALER_LABELS = ['swarm.autoscaler', 'orbiter']
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g
 
@@ -57,8 +57,9 @@ function stateOf({ Spec, UpdateStatus }: SwarmService): WorkloadState {
 }
 
 /**
- * Returns the `Spec` of a service as JSON, with only its replicas changed. Any other change would restart the tasks.
- * JavaScript would round numbers of 64 bits, so each number is replaced by its index in a list, and put back later.
+ * Returns the `Spec` of a service as JSON, with only the replica count changed. Any other change would
+ * restart the tasks. `JSON.parse` would round 64-bit numbers. So before parsing, each number is replaced
+ * by its index in a list, and afterwards it is put back.
  */
 function specWith(replicas: number, service: string): string {
   const numbers = [String(replicas)]

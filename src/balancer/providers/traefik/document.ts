@@ -3,12 +3,13 @@ import type { TraefikDocument } from '../../../cluster/api/index.ts'
 import { formatAddress } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 
-/** Tells how an operator has drained a server. */
+/** Returns whether an operator has drained a server, and whether that drain is forced. */
 export type DrainOf = (server: WantedServer) => 'forced' | 'drained' | undefined
 
 /**
- * Returns the servers of one pool that get requests. Traefik has no state between in and out, so a server that
- * drains is left out. Doubtful servers are used only if the pool has no other.
+ * Chooses the servers of one pool that Traefik should use. Traefik has no drain state, so a draining
+ * server is left out. Servers that are outdated, drained by an operator without force, or on a failed
+ * member are used only if the pool has no better server.
  */
 export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf): WantedServer[] {
   const usable = servers.filter(
@@ -32,7 +33,8 @@ export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf
 }
 
 /**
- * Traefik refuses a document with one unknown field, and builds all anew after each change. So the order is fixed.
+ * Builds the configuration for Traefik's HTTP provider. Traefik refuses a document with any unknown
+ * field. It also rebuilds everything after each change, so pools and servers are sorted.
  * @param checks the path of the health check, by pool
  */
 export function toDocument(

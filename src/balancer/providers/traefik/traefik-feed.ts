@@ -11,7 +11,7 @@ import { chooseServers, type DrainOf, toDocument } from './document.ts'
 const SETTLE_MS = 2_000
 /** Maximum wait for the other members, and for the answers to their first pings. */
 const RING_MS_MAX = { withJoinList: 20_000, without: 5_000 }
-/** If Traefik has not asked for this long, stops no longer wait for it. */
+/** If Traefik has not polled for this long, stopping services no longer wait for it. */
 const ABSENT_MS = 30_000
 
 interface FeedDeps {
@@ -23,12 +23,15 @@ interface FeedDeps {
   readonly joinsOthers: boolean
 }
 
-/** Gives Traefik the servers of the ring, and knows which of them Traefik has. */
+/** Serves the ring's servers to Traefik, and tracks which of them Traefik has fetched. */
 export class TraefikFeed {
   readonly #deps: FeedDeps
   readonly #startedAtMs: number
   #askedAtMs: number
-  /** The addresses in Traefik's last document. Undefined: an earlier agent may have given it any. */
+  /**
+   * The addresses in the last document that Traefik has fetched. Undefined before the first fetch:
+   * Traefik may then still have any address from before the agent's restart.
+   */
   #fetched: ReadonlySet<string> | undefined
 
   constructor(deps: FeedDeps) {
@@ -38,7 +41,8 @@ export class TraefikFeed {
   }
 
   /**
-   * @param isForTraefik false if a person only looks at it
+   * Returns the current document for Traefik's HTTP provider.
+   * @param isForTraefik false if a person requests it. That does not count as a fetch by Traefik
    * @throws ApiResponseError 503 while the ring is not known. Traefik then keeps its last document
    */
   fetch(isForTraefik: boolean): TraefikDocument {
@@ -57,7 +61,10 @@ export class TraefikFeed {
     return this.#fetched?.has(address) !== false || addressesIn(this.#pools()).has(address)
   }
 
-  /** A pool without a server stays, so that its routers answer 503. @returns undefined while the ring is not known */
+  /**
+   * Returns the chosen servers of each pool, or undefined while the ring is not known. A pool without a
+   * server is included, so that its routers answer 503.
+   */
   #pools(): Map<string, WantedServer[]> | undefined {
     const { serf, members, drainOf, checks } = this.#deps
     const list = members.list()

@@ -1,4 +1,7 @@
-/** The calls of ZooKeeper that Muster needs. All exist since version 3.4, so it uses no persistent watches. */
+/**
+ * The ZooKeeper calls that Muster needs. It uses only calls that exist since version 3.4, and so no
+ * persistent watches.
+ */
 import { type Deps, quoteLine } from '../../../base/tools/index.ts'
 import type { RemoteAddress } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
@@ -21,22 +24,27 @@ const PROBLEMS: Readonly<Record<number, string>> = {
 }
 const ANY_VERSION = -1
 const MODE = { persistent: 0, ephemeral: 1 }
-/** Lists of rights. 31 is all rights, and 1 is to read. */
+/**
+ * ZooKeeper ACLs in wire form: the number of entries, then permissions, scheme and ID for each entry. 31
+ * means all permissions, and 1 means read only.
+ */
 const OPEN_ACL = [1, 31, 'world', 'anyone']
 const OWNER_ACL = [2, 31, 'auth', '', 1, 'world', 'anyone']
 
-/** The session lacks a right. It can still be used. */
+/** The session lacks a permission for one operation. The session itself is still usable. */
 export class NoAuthError extends Error {}
 
 interface OpenOptions {
   readonly timeoutMs: number
-  /** Gets the path of each watch that fires. If it is given, each read sets a watch, which fires once. */
+  /**
+   * Is called with the path of each watch that fires. If it is given, each read sets a one-time watch.
+   */
   readonly onEvent?: (path: string) => void
-  /** Ends only the attempt to connect. */
+  /** Aborts only the attempt to connect, and not the session that results from it. */
   readonly signal: AbortSignal
 }
 
-/** Opens sessions. Each one begins with the next address. */
+/** Opens ZooKeeper sessions. Each attempt uses the next of the configured addresses. */
 export class Connector {
   readonly #context: Deps & RegistryAccess
   #turn = 0
@@ -75,7 +83,10 @@ export class Connector {
   }
 }
 
-/** Paths are without the chroot. Each error has a message for the operator. */
+/**
+ * Reads and writes ZooKeeper nodes in one session. Callers give paths without the chroot. Each error has
+ * a message for the operator.
+ */
 export class ZooKeeperClient {
   readonly session: Session
   readonly #ensemble: Ensemble
@@ -92,7 +103,10 @@ export class ZooKeeperClient {
     if (login !== undefined) this.#check(await this.session.logIn(login, secret), 'READ', '/')
   }
 
-  /** @returns undefined if the node does not exist. The watch then fires when it is created */
+  /**
+   * Lists the children of a node.
+   * @returns undefined if the node does not exist. A watch then fires when the node is created
+   */
   async children(path: string): Promise<string[] | undefined> {
     for (;;) {
       const names = await this.#read(OP.getChildren, path, body => body.texts())
@@ -109,7 +123,7 @@ export class ZooKeeperClient {
     }))
   }
 
-  /** Creates a node that stays, and those above it, also the chroot. */
+  /** Creates a persistent node, and all its missing parents, including the chroot. */
   async createParents(path: string): Promise<void> {
     let parent = ''
     for (const name of this.#whole(path).split('/').slice(1)) {
@@ -128,7 +142,10 @@ export class ZooKeeperClient {
     this.#check(code, 'CREATE', this.#parentOf(path))
   }
 
-  /** Takes the node of another session over. It is one transaction, so no list lacks the node. */
+  /**
+   * Replaces another session's ephemeral node with one of this session. It deletes and creates in one
+   * transaction, so readers never see the node missing.
+   */
   async replaceEphemeral(path: string, data: string): Promise<void> {
     const step = (op: number, ...fields: JuteField[]) => [op, false, -1, this.#whole(path), ...fields]
     const steps = [
@@ -189,7 +206,10 @@ export class ZooKeeperClient {
   }
 }
 
-/** Returns the code of a transaction. If it fails, each of its steps has the type -1 and a code. */
+/**
+ * Returns the result code of a `multi` transaction. If the transaction has failed, each step in the
+ * reply has the type -1 and its own code.
+ */
 function codeOfMulti({ code, body }: ZooKeeperReply): number {
   if (code !== CODE.ok) return code
   for (;;) {

@@ -1,12 +1,15 @@
 /** ZooKeeper's wire format, called Jute: numbers are big-endian, and each frame, text and list begins with its length. Pure. */
 
-/** Servers take 1 MiB by default (`jute.maxbuffer`). A list of children can be longer. */
+/**
+ * The size limit of a frame. ZooKeeper's default limit is 1 MiB (`jute.maxbuffer`), but a list of
+ * children can be longer.
+ */
 export const FRAME_BYTES_MAX = 4 * 2 ** 20
 
 /** The bytes are not ZooKeeper's protocol. */
 export class WireError extends Error {}
 
-/** A number has 4 bytes, and a bigint has 8. */
+/** A value in ZooKeeper's wire format. A number is encoded in 4 bytes, and a bigint in 8. */
 export type JuteField = number | bigint | boolean | string | Buffer
 
 export function encodeFrame(fields: readonly JuteField[]): Buffer {
@@ -27,7 +30,7 @@ function encodeField(field: JuteField): Buffer {
 export class Frames {
   #chunks: Buffer[] = []
   #bytes = 0
-  /** The number of bytes that the next step needs. */
+  /** The number of buffered bytes that are needed to read the next length or the next whole frame. */
   #needed = 4
 
   /** @returns the frames that are complete now. @throws WireError */
@@ -71,7 +74,7 @@ export class Reader {
     return this.#take(1)[0] !== 0
   }
 
-  /** Java's null has the length -1, and is read as empty. */
+  /** Reads a byte array with its length. The length -1 means Java's null, and is read as empty. */
   bytes(): Buffer {
     const length = this.int()
     return this.#take(length === -1 ? 0 : length)

@@ -1,4 +1,7 @@
-/** Finds the way to ZooKeeper in `providers.zookeeper`. Its tools have no variables for that. */
+/**
+ * Builds the connection to ZooKeeper from `providers.zookeeper`. ZooKeeper's tools have no environment
+ * variables for this.
+ */
 import {
   asksForTls,
   type RemoteAddress,
@@ -15,14 +18,18 @@ const PORT = 2181
 
 export interface Ensemble {
   readonly endpoints: readonly RemoteAddress[]
-  /** Comes before each path. Empty, or like `/prod`. */
+  /** The prefix of all paths, such as `/prod`. Empty if there is no chroot. */
   readonly chroot: string
   readonly tls: Tls
   readonly login: Credentials | undefined
   readonly secret: Secret
 }
 
-/** An address can be a whole connect string, such as `zk1:2181,zk2:2181/prod`. @throws an error for the operator */
+/**
+ * Reads the addresses, chroot and credentials of ZooKeeper from the settings. An address can be a whole
+ * connect string, such as `zk1:2181,zk2:2181/prod`.
+ * @throws an error with a message for the operator
+ */
 export async function ensembleOf({ settings }: RegistryAccess): Promise<Ensemble> {
   const { zookeeper = {} } = settings
   const addresses = (zookeeper.address ?? ['127.0.0.1']).flatMap(text =>

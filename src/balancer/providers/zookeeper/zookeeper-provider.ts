@@ -8,7 +8,10 @@ import { joinReadings, type ParsedEntry, readStored } from '../stored-entries.ts
 import { Connector, NoAuthError, type ZooKeeperClient } from './client.ts'
 
 const SESSION_MS = 15_000
-/** The interval at which the list is read without a watch. No watch fires for a change of rights. */
+/**
+ * The interval at which the list is read again, even if no watch has fired. A change of permissions
+ * fires no watch.
+ */
 const REVIEW_MS = 15_000
 /** The number of nodes that are read at once. Each can have 1 MiB. */
 const BATCH_SIZE = 32
@@ -41,11 +44,17 @@ export function zooKeeperRegistry(path: string, context: PoolContext): Registry 
   }
 }
 
-/** The children of a node in one session. It reads a child again only after its watch has fired. */
+/**
+ * Reads and caches the children of a ZooKeeper node, during one session. A child is read again only
+ * after its watch has fired.
+ */
 class Children {
   readonly #path: string
   readonly #usesTls: boolean
-  /** A child is here from the moment when it is asked for. So no event between the answer and its use is missed. */
+  /**
+   * The cached read of each child, by path. The promise is stored as soon as the request is sent. So a
+   * watch event that comes right after the answer can still invalidate it.
+   */
   #readings = new Map<string, Promise<ParsedEntry | undefined>>()
   #change = deferred()
 
@@ -88,7 +97,9 @@ class Children {
     return reading
   }
 
-  /** A read that fails sets no watch, so its result is not kept. */
+  /**
+   * Reads and parses one child. A failed read sets no watch, so its result is removed from the cache.
+   */
   async #readChild(
     client: ZooKeeperClient,
     name: string,

@@ -1,4 +1,6 @@
-/** Registers instances in ZooKeeper as Curator does: an ephemeral node with JSON for each. */
+/**
+ * Registers instances in ZooKeeper as Curator does: each instance is an ephemeral node with JSON data.
+ */
 import {
   type CreateRegistrar,
   isIdOf,
@@ -64,7 +66,10 @@ class ZooKeeperRegistrar implements Registrar {
     for (const name of surplus) await client.delete(`${this.#path}/${name}`)
   }
 
-  /** An old Curator refuses fields that it does not know. So the last three are written only if they say something. */
+  /**
+   * Returns an instance's JSON in Curator's format. Old versions of Curator refuse unknown fields. So
+   * `enabled`, `weight` and `tags` are written only if they differ from their defaults.
+   */
   #dataOf(id: string, { ip, port, weight, tags, isDraining }: Registered): string {
     return JSON.stringify({
       name: this.#path.slice(this.#path.lastIndexOf('/') + 1),

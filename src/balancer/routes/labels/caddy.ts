@@ -27,7 +27,10 @@ const OF_SITE = /^[^.]+(?:$|\.(?:address|reverse_proxy))/
 const ADDRESS = /^(?:https?:\/\/)?([*\w.-]+)(?::(?:80|443))?$/
 const UPSTREAMS = /^\{\{ ?upstreams(?: http)?(?: (\d+))? ?\}\}$/
 
-/** Reads sites that pass all requests on: `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`. */
+/**
+ * Reads the labels of caddy-docker-proxy. Supports only sites that proxy all their requests, such as
+ * `caddy=example.org` with `caddy.reverse_proxy={{upstreams 8080}}`.
+ */
 export function readCaddy(container: ContainerFacts): ParsedLabels {
   const given = new Given(container.labels, 'caddy')
   const own = () => given.rest().filter(label => OF_CADDY.test(label))

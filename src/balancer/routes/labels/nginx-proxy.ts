@@ -12,9 +12,12 @@ import {
   withRest,
 } from './reading.ts'
 
-/** Variables and labels that ask nginx-proxy for requests. `VIRTUAL_ENV` is Python's. */
+/** Matches the variables and labels of nginx-proxy, but not `VIRTUAL_ENV`, which belongs to Python. */
 export const OF_NGINX_PROXY = /^(?:VIRTUAL_(?!ENV)|com\.github\.nginx-proxy\.)/
-/** Variables that count only if the container also has a main variable of nginx-proxy, because applications use their names, too. */
+/**
+ * More variables of nginx-proxy. Applications use these names, too. So they are read only if the
+ * container also has a name that matches `OF_NGINX_PROXY`.
+ */
 const FURTHER_VARIABLES =
   /^(?:(?:LETSENCRYPT|ACME)_HOST|CERT_NAME|HTTPS_METHOD|SSL_POLICY|HSTS|NETWORK_ACCESS|SERVER_TOKENS|ENABLE_HTTP_ON_MISSING_CERT|EXTERNAL_HTTPS?_PORT)$/
 const TAKEN = /^(?:VIRTUAL_(?:HOST|PORT|PATH|PROTO)|NETWORK_ACCESS)$/
@@ -31,7 +34,10 @@ const HARMLESS: Harmless = [
   ],
 ]
 
-/** Variables that would change which requests arrive, or what the application gets. */
+/**
+ * The unsupported variables that make Muster refuse a container, each with its message. Ignoring them
+ * would change which requests arrive, or what the application receives.
+ */
 const REFUSED: Readonly<Record<string, string>> = {
   VIRTUAL_HOST_MULTIPORTS: 'is not supported; write VIRTUAL_HOST and VIRTUAL_PORT',
   VIRTUAL_DEST: 'is not supported: the application would get the whole path',

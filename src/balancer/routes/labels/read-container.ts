@@ -19,28 +19,35 @@ const ROUTES_MAX = 100
 const HOST_NAMES = 'takes host names such as www.example.org or *.example.org'
 const FROM_IMAGE =
   'has no effect, because the image has it. Labels and variables count only if they are set for the container'
-/** Compose gives such a job the labels of its service. */
+/** The problem for a container of `docker compose run`. Compose gives it the labels of its service. */
 const ONE_OFF = {
   label: 'com.docker.compose.oneoff',
   problem: 'marks a job of docker compose run, so the container gets no requests',
 }
 
-/** The kinds of labels and variables. `hostLabel` is named if a host or a path is invalid. */
+/**
+ * The tools whose labels and variables Muster reads, in order of precedence. `hostLabel` is the label
+ * that an error names if a host or a path is invalid.
+ */
 const KINDS = [
   { tool: 'Muster', names: /^muster\./i, hostLabel: 'muster.host', read: readMusterLabels },
   { tool: 'Traefik', names: /^traefik\./i, hostLabel: 'traefik.http', read: readTraefik },
   { tool: 'nginx-proxy', names: OF_NGINX_PROXY, hostLabel: 'VIRTUAL_HOST', read: readNginxProxy },
   { tool: 'Caddy', names: OF_CADDY, hostLabel: 'caddy', read: readCaddy },
 ] as const
-/** Labels that keep requests away. Without them, a protected site would be open. */
+/**
+ * Matches labels that can restrict access to a site. They count even if they come from the image,
+ * because ignoring them would leave a protected site open.
+ */
 const PROTECTS =
   /\.(?:middlewares|entrypoints|tls\.options|ssl_verify_client)$|^caddy[^.]*\.(?!reverse_proxy$)/i
 const SWITCHES_OFF = /^traefik\.enable=(?:0|f|false)$/i
 
 /**
- * Reads what a container's labels or variables want. Only the first of `KINDS` that it has counts. Each label of
- * these kinds has its effect, or is named in `problems`. Labels are written by others, so the result has only valid
- * hosts, paths and settings. The author of an image is not asked which requests it gets.
+ * Parses a container's labels and variables into servers and routes. If it has labels of several tools,
+ * only the first tool in `KINDS` is used. Each label of these tools either takes effect, or is listed in
+ * `problems`. Labels are untrusted input, so the result has only valid hosts, paths and settings. Labels
+ * that come from the image cannot claim requests.
  */
 export function readContainer(container: ContainerFacts): ParsedLabels {
   const { labels, env, image } = container
@@ -79,7 +86,10 @@ function without(all: ContainerFacts['labels'], names: readonly string[]): Conta
   return Object.fromEntries(Object.entries(all).filter(([name]) => !leftOut.has(name)))
 }
 
-/** An image can have thousands of labels. Refusals stay first, because they decide. */
+/**
+ * Limits the problems to `PROBLEMS_MAX`, because an image can have thousands of labels. Refusals are
+ * kept first, because they decide whether the container gets requests.
+ */
 function atMost(problems: readonly LabelProblem[]): readonly LabelProblem[] {
   if (problems.length <= PROBLEMS_MAX) return problems
   const sorted = problems.toSorted(
@@ -99,12 +109,18 @@ function isAsk(name: string): boolean {
   return KINDS.some(({ names }) => names.test(name))
 }
 
-/** The engine does not tell where a label comes from. So each one that the image has, too, is the image's. */
+/**
+ * Returns the routing labels or variables that come from the image. The engine does not report where a
+ * label comes from. So a label counts as inherited if the image has it with the same value.
+ */
 function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels'] = {}): string[] {
   return Object.keys(own).filter(name => isAsk(name) && own[name] === ofImage[name])
 }
 
-/** Leaves out what the schema of `muster.yaml` refuses. @param label is named in the problems */
+/**
+ * Removes the routes and servers that the schema of `muster.yaml` refuses, and adds a problem for each.
+ * @param label the label that these problems name
+ */
 function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProblem[]): ParsedLabels {
   const problems = [...earlier, ...reading.problems]
   const accepts = (pool: string, settings: object, route: object) => {
@@ -150,7 +166,10 @@ function schemaProblemOf(pool: string, settings: object, route: object): string 
   return balancer.safeParse({ frontends, pools: { [pool]: settings } }).error?.issues[0]?.message
 }
 
-/** Labels can have line ends and control characters, which must not get into a log or a terminal. */
+/**
+ * Replaces line breaks and control characters with spaces, and limits the length. Labels can contain
+ * such characters, which must not get into a log or a terminal.
+ */
 export function printable(text: string): string {
   return text.replace(/[\p{Cc}\p{Cf}\u2028\u2029]+/gu, ' ').slice(0, PROBLEM_CHARS_MAX)
 }

@@ -9,7 +9,10 @@ export interface ContainerFacts {
   readonly env: Readonly<Record<string, string>>
   /** The TCP ports that its image or `--expose` names, the lowest first. */
   readonly ports: readonly number[]
-  /** True on the host's network. There a guessed port can be that of any program, also the balancer's. */
+  /**
+   * True if the container uses the host's network. Its port is then never guessed, because a guessed
+   * port could belong to any program, even to the balancer.
+   */
   readonly isOnHostNetwork?: boolean
   /** The setting `docker.exposed_by_default`: labels of Traefik count without `traefik.enable`. */
   readonly isExposedByDefault?: boolean
@@ -30,7 +33,10 @@ export interface LabeledServer {
 
 /** Requests that a container asks for. */
 export interface LabeledRoute extends Route {
-  /** Undefined: the container cannot take these requests, and no other site may get them. */
+  /**
+   * The pool that gets the requests. If it is undefined, the route is blocked: this container cannot
+   * serve it, and no other site may get its requests.
+   */
   readonly pool?: string | undefined
 }
 
@@ -38,16 +44,16 @@ export interface LabeledRoute extends Route {
 export interface RankedRoute extends LabeledRoute {
   readonly router: string
   readonly priority: number
-  /** Empty: all of them. */
+  /** The router's entry points in Traefik. An empty list means all entry points. */
   readonly entryPoints: readonly string[]
   readonly isForHttps: boolean
 }
 
-/** A label or variable that has no effect, or not the wanted one. */
+/** A label or variable that has no effect, or not the intended effect. */
 export interface LabelProblem {
   readonly label: string
   readonly problem: string
-  /** True if the container gets fewer requests because of it, or none. */
+  /** True if the container gets fewer requests, or none, because of this label. */
   readonly isRefusal?: boolean | undefined
 }
 
@@ -56,7 +62,7 @@ export interface ParsedLabels {
   readonly servers: readonly LabeledServer[]
   readonly routes: readonly LabeledRoute[]
   readonly problems: readonly LabelProblem[]
-  /** True if a label says that the container wants no requests. */
+  /** True if a label turns routing off for the container, such as `traefik.enable=false`. */
   readonly isOff?: boolean
   /** The routes of Traefik's routers, also of refused ones. The highest priority is first. */
   readonly ranked?: readonly RankedRoute[] | undefined
@@ -66,15 +72,18 @@ export const NOTHING: ParsedLabels = { servers: [], routes: [], problems: [] }
 
 const LABELS_CHARS_MAX = 400
 
-/** Labels without which the same clients get the same pages, each with the words for the user. */
+/**
+ * Patterns of unsupported labels that are safe to ignore, each with its message for the user. Ignoring
+ * them does not change which clients get which pages.
+ */
 export type Harmless = readonly (readonly [label: RegExp, problem: string])[]
 
 export const CERTIFICATES =
   'has no effect: certificates and redirects are settings of the balancer (frontends.NAME.tls)'
 
 /**
- * Names the labels that a reader has not taken. One that is not known to be harmless could protect the site. Then
- * the container gets no requests.
+ * Adds a problem for each label in `rest`, the labels that the reader has not understood. If such a
+ * label is not in `harmless`, it might protect the site. The container then gets no requests.
  */
 export function withRest(
   reading: ParsedLabels,
@@ -93,12 +102,18 @@ export function withRest(
     : { ...reading, problems }
 }
 
-/** Makes the reading of a container that gets no requests. No other site may get those for its `routes`. */
+/**
+ * Returns the `ParsedLabels` of a container that gets no requests. Its `routes` stay blocked, so that no
+ * other site gets their requests.
+ */
 export function refused(routes: readonly Route[], problems: readonly LabelProblem[]): ParsedLabels {
   return { servers: [], routes: routes.map(({ host, path }) => ({ host, path })), problems }
 }
 
-/** Names the labels, those with the same problem together. A long list must not push its problem out of a note. */
+/**
+ * Returns one text for each distinct problem, in the form `label, label: problem`. A long list of labels
+ * is shortened, so that the problem still fits into a note.
+ */
 export function problemTexts(problems: readonly LabelProblem[]): string[] {
   const texts = [...new Set(problems.map(({ problem }) => problem))]
   const labelsWith = (text: string) =>
@@ -117,11 +132,14 @@ export function hostOf(address: string): string {
   return address.replace(/^\w+:\/\//, '').replace(/[:/].*/s, '')
 }
 
-/** Labels or variables that are taken one by one. Those that remain are unknown. */
+/**
+ * A container's labels or variables, which a reader consumes one by one with `take`. Those that remain
+ * at the end are unknown to the reader.
+ */
 export class Given {
   readonly #rest = new Map<string, string>()
 
-  /** @param prefix selects labels. Upper and lower case in names are the same */
+  /** @param prefix only labels with this prefix are kept. Names are case-insensitive */
   constructor(all: Readonly<Record<string, string>>, prefix: string) {
     for (const [given, value] of Object.entries(all)) {
       const name = given.toLowerCase()
@@ -137,7 +155,7 @@ export class Given {
     return value
   }
 
-  /** Takes a label only if its value is understood. Another one remains, and so is named. */
+  /** Consumes a label only if its value is understood. Otherwise it stays in `rest`, and is reported. */
   takeIf(name: string, isUnderstood: (value: string) => boolean): string | undefined {
     const value = this.#rest.get(name)
     return value !== undefined && isUnderstood(value) ? this.take(name) : undefined
@@ -147,7 +165,10 @@ export class Given {
     return [...this.#rest.keys()].filter(name => name.startsWith(prefix)).sort()
   }
 
-  /** Returns for example `shop` if there is a label `traefik.http.routers.shop.rule`. */
+  /**
+   * Returns the distinct name parts that follow `prefix`. For the prefix `traefik.http.routers.` and the
+   * label `traefik.http.routers.shop.rule`, that is `shop`.
+   */
   namesAfter(prefix: string): string[] {
     const names = this.rest(prefix).map(label => label.slice(prefix.length).split('.', 1)[0] ?? '')
     return [...new Set(names)]
@@ -161,9 +182,10 @@ export function toNumber(text: string, min: number, max: number): number | undef
 }
 
 /**
- * Names the pool for these requests: `site_shop_example_org`, or `site_shop__1f0c33a7`. So containers
- * share a pool only if they ask for the same requests. The name is short, because a member's tags are.
- * @param service Traefik's name for the pool
+ * Derives a pool's name from its routes, such as `site_shop_example_org` or `site_shop__1f0c33a7`. So
+ * containers share a pool only if they ask for the same routes. The name is short, because it must fit
+ * into a member's tags.
+ * @param service the name of the service in Traefik's labels
  */
 export function poolNameFor(routes: readonly LabeledRoute[], service?: string): string {
   const keys = [...new Set(routes.map(ruleKey))].sort()
@@ -178,18 +200,18 @@ export function poolNameFor(routes: readonly LabeledRoute[], service?: string): 
   return `${LABEL_POOL_PREFIX}${word}__${hash.slice(0, 8)}` // no host name has two dots in a row
 }
 
-/** Returns the port for a container that names none. */
+/** Returns the default port for a container whose labels name no port: its lowest exposed port. */
 export function exposedPort({ ports, isOnHostNetwork }: ContainerFacts): number | undefined {
   return isOnHostNetwork ? undefined : ports[0]
 }
 
-/** Says why `exposedPort` has none. */
+/** Returns the message for a missing port label, with the reason why `exposedPort` found no port. */
 export function whyPortIsNeeded({ isOnHostNetwork }: ContainerFacts): string {
   const reason = isOnHostNetwork ? "the container uses the host's network" : 'the image exposes no port'
   return `is needed, because ${reason}`
 }
 
-/** Splits a list with commas or spaces. Upper and lower case are the same. */
+/** Splits a text at commas and spaces, and converts the items to lower case. */
 export function listOf(text: string): string[] {
   return text
     .toLowerCase()

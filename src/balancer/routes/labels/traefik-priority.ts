@@ -4,7 +4,10 @@ import { coversHost, coversPath, EXCEPTIONS_MAX, routeKey, ruleKey } from '../ro
 import { printable } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './reading.ts'
 
-/** Other routers can split a route into at most this many parts. Further parts get no requests. */
+/**
+ * The limit of parts into which routers with a higher priority can split one route. Further parts get no
+ * requests.
+ */
 const PARTS_MAX = 20
 
 interface Rival extends RankedRoute {
@@ -14,13 +17,15 @@ interface Rival extends RankedRoute {
 interface Container {
   readonly name: string
   readonly reading: ParsedLabels
-  /** Defined while the container does not run. */
+  /** Why the container is not running. Undefined while it runs. */
   readonly standstill?: object | undefined
 }
 
 /**
- * Removes from each route the requests that also fit a router with a higher priority, and names that router. A balancer
- * chooses the most exact host name, then the longest path. With the routes that remain, it makes Traefik's choice.
+ * Applies Traefik's router priorities to the routes of a host's containers. From each route, it removes
+ * the requests that also match a router with a higher priority, and names that router in `problems`. A
+ * balancer has no priorities: it chooses the most specific host name, then the longest path. With the
+ * remaining routes, that gives the same result as in Traefik.
  */
 export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
   const all = containers.flatMap(({ name, reading, standstill }) =>
@@ -77,7 +82,10 @@ function remainder(
   return { ...reading, servers, routes, problems: [...reading.problems, ...problems] }
 }
 
-/** Finds the router of a route that has a pool. Of two routers, that for HTTPS counts. */
+/**
+ * Finds the Traefik router from which a route comes, or undefined if the route has no pool. If there are
+ * several routers, prefers the router for HTTPS.
+ */
 function rankOf(route: LabeledRoute, { ranked = [] }: ParsedLabels): RankedRoute | undefined {
   if (route.pool === undefined) return undefined
   const same = ranked.filter(other => other.pool === route.pool && ruleKey(other) === ruleKey(route))

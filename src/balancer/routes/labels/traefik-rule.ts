@@ -1,6 +1,6 @@
 import { coversPath, EXCEPTIONS_MAX } from '../route-group.ts'
 
-/** The part of a request that a route can check. Undefined: any. */
+/** The conditions of a Traefik rule that a route can check. An undefined field matches any request. */
 export interface RuleMatch {
   readonly host?: string
   readonly path?: string
@@ -8,18 +8,22 @@ export interface RuleMatch {
   readonly except?: readonly string[]
 }
 
-/** The rule has something that a route cannot check. */
+/** A Traefik rule is invalid, or has a condition that Muster's routes cannot express. */
 export class RuleError extends Error {}
 
 const TOKEN = /\s*(\|\||&&|[!(),]|`[^`]*`|"[^"]*"|[A-Za-z]+)\s*/y
 const MATCHES_MAX = 100
 const RULE_CHARS_MAX = 4096
-/** `{name:.+}.example.org` in version 2, `^.+\.example\.org$` in version 3. */
+/**
+ * Matches the start of a `HostRegexp` for all subdomains: `{name:.+}.example.org` in Traefik 2, and
+ * `^.+\.example\.org$` in Traefik 3.
+ */
 const ANY_BELOW = /^(?:\{[\w-]+:\.[+*]\}|\^?\.[+*])(?=\.|\\\.)/
 
 /**
- * Reads a rule of Traefik, such as ``Host(`a.org`) && PathPrefix(`/api`)``.
- * @returns a request fits the rule if it fits one of these. @throws RuleError
+ * Parses a rule of Traefik, such as ``Host(`a.org`) && PathPrefix(`/api`)``.
+ * @returns the alternatives. A request matches the rule if it matches any of them
+ * @throws RuleError
  */
 export function readRule(rule: string): RuleMatch[] {
   if (rule.length > RULE_CHARS_MAX) throw new RuleError('is too long')
@@ -29,7 +33,7 @@ export function readRule(rule: string): RuleMatch[] {
   return matches.map(withNeededExceptions)
 }
 
-/** Finds the host names in a rule that cannot be read. Names after `!` are not the router's. */
+/** Extracts the host names from a rule that `readRule` cannot parse. Skips names that `!` negates. */
 export function hostsIn(rule: string): string[] {
   const lists = rule
     .slice(0, RULE_CHARS_MAX)

@@ -23,10 +23,16 @@ import { hostsIn, readRule, RuleError } from './traefik-rule.ts'
 const ROUTERS = 'traefik.http.routers.'
 const SERVICES = 'traefik.http.services.'
 const MIDDLEWARES = 'traefik.http.middlewares.'
-/** The usual names. Other entry points can be for some clients only. */
+/**
+ * Matches the usual names of Traefik's HTTP entry point. An entry point with an unusual name may be
+ * meant for some clients only.
+ */
 const HTTP_ENTRY_POINT = /^(?:web|(?:web[-_]?)?(?:http|[iu]nsecured?))$/
 const HTTPS_ENTRY_POINT = /^(?:(?:web[-_]?)?https|(?:web|https?)[-_]?(?:secured?|ssl|tls))$/
-/** Middlewares without which the same clients get the same pages. Any other one could protect the site, or change the path. */
+/**
+ * The middleware types that are safe to ignore: the same clients still get the same pages. Any other
+ * type could protect the site, or change the path.
+ */
 const HARMLESS_MIDDLEWARE =
   /^(?:buffering|circuitbreaker|compress|contenttype|errors|headers|ratelimit|redirectscheme|retry)$/
 const PATH_MIDDLEWARE = /^(?:addprefix|(?:stripprefix|replacepath)(?:regex)?)$/
@@ -38,7 +44,10 @@ const NOT_ENABLED =
 const OF_VERSION_1 =
   /^traefik\.(?!http\.|tcp\.|udp\.)(?:[^.]+\.)?(?:frontend|backend|port|protocol|weight|domain)(?:\.|$)/
 
-/** Traefik itself serves no router of a container with an unknown label below `traefik.http`. */
+/**
+ * The Traefik labels that are safe to ignore. Any other unknown label below `traefik.http` makes Muster
+ * refuse the container. Traefik, too, serves no router of such a container.
+ */
 const HARMLESS: Harmless = [
   [
     /^traefik\.http\.routers\.[^.]+\.tls(?:\.certresolver|\.domains\[\d+\]\.(?:main|sans))?$/,
@@ -71,7 +80,9 @@ interface Router extends Pick<RankedRoute, 'router' | 'priority' | 'entryPoints'
   readonly onlyRedirects: boolean
   /** True if the rule cannot be read. `routes` then has only its host names. */
   readonly isUnread?: boolean
-  /** The routes must not be used, because requests could arrive that Traefik would stop. */
+  /**
+   * Set if the routes must not be used, because they could let requests through that Traefik would stop.
+   */
   readonly refusal?: LabelProblem | undefined
 }
 
@@ -116,7 +127,10 @@ export function readTraefik(container: ContainerFacts): ParsedLabels {
   return withRest(refused(sites.routes, all), given.rest(), HARMLESS)
 }
 
-/** Version 1 has other rules, and has had no repairs since 2021. Only its host names are read. */
+/**
+ * Refuses a container with labels of Traefik 1, and reads only its host names, to block them. Traefik 1
+ * has other rules, and has had no fixes since 2021.
+ */
 function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
   const problem =
     'is a label of Traefik 1. Write muster.host and muster.port, or the labels of Traefik 2 and 3'
@@ -135,7 +149,9 @@ function readVersion1(labels: readonly string[], given: Given): ParsedLabels {
   )
 }
 
-/** Reads true or false as Go does. Returns undefined for other words. */
+/**
+ * Parses a boolean as Go does: `1`, `t`, `true`, `0`, `f`, `false`. Returns undefined for other texts.
+ */
 function flagOf(text: string | undefined): boolean | undefined {
   if (/^(?:1|t|true)$/i.test(text ?? '')) return true
   return /^(?:0|f|false)$/i.test(text ?? '') ? false : undefined
@@ -168,9 +184,10 @@ function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Rou
 }
 
 /**
- * Without a refused route for `/admin`, these requests would arrive by a route for the whole site. So a container with
- * a refused route has no routes at all, unless Traefik gives the same requests to another router without protection.
- * A router for HTTP is no such proof: often, all its requests are redirected to HTTPS.
+ * Returns the routes of a container that are safe to use. If any router is refused, there are none.
+ * Otherwise the requests for a refused route `/admin` would arrive through a route for the whole site.
+ * The exception: each refused route is also served by an accepted HTTPS router, so Traefik does not
+ * protect it either. An HTTP router does not prove that, because it often only redirects to HTTPS.
  */
 function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
   const allowed = routers.filter(({ refusal, isUnread }) => refusal === undefined && !isUnread)
@@ -184,14 +201,20 @@ function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
   return all.filter((route, at) => all.findIndex(other => routeKey(other) === routeKey(route)) === at)
 }
 
-/** Compose files with several copies of a service have one pool for all of them. */
+/**
+ * Returns the default name for a container's router and service: `SERVICE-PROJECT` with Compose, or else
+ * the container's name. So all replicas of a Compose service share one pool.
+ */
 function automaticName({ name, labels }: ContainerFacts): string {
   const [service, project] = ['service', 'project'].map(key => labels[`com.docker.compose.${key}`])
   const whole = service && project ? `${service}-${project}` : name
   return whole.toLowerCase().replace(/[^a-z0-9]+/g, '-')
 }
 
-/** Takes all labels first, so that an error in one does not make the others unknown. */
+/**
+ * Reads the labels of one Traefik service. Consumes all of them before it throws, so that an error in
+ * one label does not make the other labels look unknown.
+ */
 function readService(name: string, given: Given, container: ContainerFacts): LabeledServer {
   const prefix = `${SERVICES}${name}.loadbalancer.`
   const errors: LabelError[] = []
@@ -321,7 +344,10 @@ function isUsualEntryPoint(name: string): boolean {
   return HTTP_ENTRY_POINT.test(name) || HTTPS_ENTRY_POINT.test(name)
 }
 
-/** Returns why requests could arrive that Traefik would stop. */
+/**
+ * Returns why a router is refused: it has an entry point, middleware or TLS option that Muster does not
+ * support, and that could stop or change requests in Traefik.
+ */
 function refusalOf(
   prefix: string,
   entryPoints: readonly string[],

@@ -27,7 +27,9 @@ const COUNT_EVERY_MS = 400
 const PROBE_EVERY_MS = 1_000
 const CHECK_EVERY_MS = 5_000
 const TABLE_CHECK_EVERY_MS = 1_000
-/** The limit of connections whose ages are read. HAProxy would need too long to list more. */
+/**
+ * With more connections than this, their ages are not read. HAProxy would need too long to list them.
+ */
 const AGES_CONNECTIONS_MAX = 2_000
 const TIME_WAIT_MS = 60_000
 
@@ -46,7 +48,10 @@ export class SharedAddress {
   readonly ip: string
   readonly election: Election
   readonly watchdog = new Watchdog()
-  /** The last place that was found. It stays while its interface is down, because keepalived waits for that. */
+  /**
+   * The interface and source IP that were last found for this address. They are kept while the interface
+   * is down, because keepalived waits for it to come up again.
+   */
   place: VipPlace | undefined
   routerId: number
   isPlaced = false
@@ -131,7 +136,10 @@ export class SharedAddress {
     if (isDraining && clients.length > 0) this.#helpDrain(clients)
   }
 
-  /** Returns undefined if keepalived cannot have this address. */
+  /**
+   * Returns keepalived's VRRP instance for this address. Undefined until an interface is found and the
+   * first decision is applied.
+   */
   instance(): VrrpInstance | undefined {
     const { ip, place, routerId } = this
     if (place === undefined || this.#wanted === undefined) return undefined
@@ -146,7 +154,10 @@ export class SharedAddress {
     return isTaken ? [{ code: 'vip-taken', ip: this.ip, mac }] : []
   }
 
-  /** Resets the connections that are left from a move. After a stop nobody forwards their packets, and HAProxy would wait for them. */
+  /**
+   * Resets the connections that are still open here after the address has moved away. After this
+   * balancer stops, nobody forwards their packets, and HAProxy would wait for them.
+   */
   async resetOldConnections(): Promise<void> {
     const { isActive, memory } = this.election
     const hasSome = memory.isDraining || (this.#counted?.clients.length ?? 0) > 0
@@ -158,7 +169,10 @@ export class SharedAddress {
     await Promise.all(this.#running.values())
   }
 
-  /** Takes all of this address from the host. Call it when keepalived no longer has it. */
+  /**
+   * Removes the address and its nft table from this host. Call it after keepalived has dropped the
+   * address's instance.
+   */
   async release(): Promise<void> {
     await this.whenIdle()
     if (this.election.memory.isVerified) await network.releaseAddress(this.ip)
@@ -270,7 +284,10 @@ export class SharedAddress {
     })
   }
 
-  /** Starts a job, unless it runs, or has ended less than `pauseMs` ago. After a failure the pause is longer. */
+  /**
+   * Starts a job, unless it is still running or its pause is not over. The pause after a run is
+   * `pauseMs`. After a failure it is at least `CHECK_EVERY_MS`.
+   */
   #start(job: Job, pauseMs: number, work: () => Promise<void>): void {
     const { clock, log, wake } = this.#deps
     if (this.#running.has(job) || clock.nowMs() < (this.#dueAtMs.get(job) ?? -Infinity)) return

@@ -29,12 +29,12 @@ export interface KeepalivedDeps {
   readonly haproxySocket: string
 }
 
-/** The things that keepalived does not tell a new agent. */
+/** The state of keepalived that is saved for the next agent, which cannot get it from keepalived. */
 export const keepalivedMemory = z.object({
   pid: z.int().optional(),
-  /** The text of the file in force. */
+  /** The text of the `keepalived.conf` that is in force. */
   text: z.string(),
-  /** Maps the names of interfaces to the indexes that this process knows. */
+  /** Maps the name of each network interface to the kernel index that the running keepalived uses. */
   interfaces: z.record(z.string(), z.int()),
   /** Maps the name of each instance to its state. */
   instances: z.record(
@@ -106,7 +106,10 @@ export class Keepalived {
     this.memory.pid = pid
   }
 
-  /** Replaces keepalived if an interface has been made again. It would keep its old sockets, and be deaf and mute. */
+  /**
+   * Restarts keepalived if an interface was deleted and created again, which changes its index.
+   * keepalived would keep its old sockets, and could neither send nor receive.
+   */
   followInterface(name: string, index: number): void {
     const known = this.memory.interfaces[name]
     this.memory.interfaces[name] = index
@@ -166,13 +169,16 @@ export class Keepalived {
     this.close()
   }
 
-  /** Stops reading the states. They wait in the FIFO for the next agent. */
+  /** Stops reading keepalived's state changes. New changes wait in the FIFO for the next agent. */
   close(): void {
     this.#fifo?.destroy()
     this.#fifo = undefined
   }
 
-  /** Maps the router ids of other keepalived processes in this network to their files. */
+  /**
+   * Finds the router ids that other keepalived processes in this network namespace use. Maps each id to
+   * its configuration file.
+   */
   async foreignRouterIds(): Promise<Map<number, string>> {
     const ids = new Map<number, string>()
     for (const file of new Set(processIds().flatMap(fileOfKeepalived))) {
@@ -205,7 +211,10 @@ export class Keepalived {
     }
   }
 
-  /** @returns false while SIGHUP would end keepalived, or get lost */
+  /**
+   * Sends SIGHUP, so that keepalived reloads its configuration.
+   * @returns false if keepalived is still starting. The signal would then end it, or get lost
+   */
   #reload(): boolean {
     const identity = identify(this.#pid() ?? 0)
     const hasSpoken = Object.values(this.memory.instances).some(({ state }) => state !== undefined)
@@ -240,7 +249,10 @@ export class Keepalived {
     this.#isSupervised = true
   }
 
-  /** The agent makes the FIFO, because keepalived would replace its own at each reload. */
+  /**
+   * Starts reading keepalived's state changes from a FIFO. The agent creates the FIFO, because
+   * keepalived would replace a FIFO of its own at each reload.
+   */
   async #readStates(): Promise<void> {
     if (this.#fifo !== undefined) return
     const path = this.#path('states.fifo')
@@ -268,14 +280,20 @@ export class Keepalived {
   }
 }
 
-/** keepalived refuses a program that is not root's. In a user namespace, none of the system's is. */
+/**
+ * Returns the command with which keepalived checks that HAProxy runs. Undefined if root does not own
+ * `grep`, because keepalived refuses such a program. In a user namespace, root owns no system program.
+ */
 function checkOf(haproxySocket: string): string | undefined {
   const grep = systemProgram('grep')
   const isRoots = statSync(grep, { throwIfNoEntry: false })?.uid === 0
   return isRoots ? `${grep} -q '^[0-9a-fA-F: ]*${haproxySocket}' /proc/net/unix` : undefined
 }
 
-/** Returns the configuration of a process, if it is root's keepalived in this network. */
+/**
+ * Returns the path of a process's configuration file, if the process is a keepalived that runs as root
+ * in this network namespace. Otherwise the list is empty.
+ */
 function fileOfKeepalived(pid: number): string[] {
   const read = (name: string) => orEmpty(() => readFileSync(`/proc/${pid}/${name}`, 'utf8'))
   const networkOf = (process: number | string) => orEmpty(() => readlinkSync(`/proc/${process}/ns/net`))

@@ -8,17 +8,26 @@ import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
 import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
 
 const COMMAND_MS_MAX = 10_000
-/** About 600,000 lines of `ss`. */
+/** The most output that a command may print. That is about 600,000 lines of `ss`. */
 const OUTPUT_BYTES_MAX = 64 * 2 ** 20
 const NET_ADMIN = 1n << 12n
 const NET_RAW = 1n << 13n
-/** With these values, the kernel neither answers nor asks by ARP in the name of an address on `lo`. */
+/**
+ * The allowed values of two sysctls. With them, the kernel does not use an address on `lo` in ARP
+ * replies or ARP requests.
+ */
 const ARP_SETTINGS = { arp_ignore: ['1', '2'], arp_announce: ['2'] } as const
-/** The kernel repeats an unanswered question after a second. */
+/**
+ * The pauses between checks for an ARP reply. The kernel repeats an unanswered request after a second.
+ */
 const NEIGHBOUR_WAITS_MS = [100, 400, 700]
 const DISCARD_PORT = 9
 
-/** Runs a program of the system. @returns its output @throws an error with the program's words */
+/**
+ * Runs a system program.
+ * @returns its standard output
+ * @throws an error with the first lines of its standard error
+ */
 export function run(program: string, ...args: string[]): Promise<string> {
   const options = { timeout: COMMAND_MS_MAX, maxBuffer: OUTPUT_BYTES_MAX, env: { LC_ALL: 'C' } }
   return new Promise((resolve, reject) => {
@@ -51,13 +60,19 @@ export function hostAddresses(): HostAddress[] {
   )
 }
 
-/** Returns a number that changes when an interface is deleted and made again. Undefined if there is none. */
+/**
+ * Returns the kernel's index of an interface, or undefined if the interface does not exist. The index
+ * changes when the interface is deleted and created again.
+ */
 export async function indexOf(name: string): Promise<number | undefined> {
   const line = await run('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
   return Number.parseInt(line, 10) || undefined
 }
 
-/** Makes it safe to have an IPv4 address on `lo`. @returns false if that is not allowed, as in most containers */
+/**
+ * Sets the sysctls of `ARP_SETTINGS`, which make it safe to have a shared IPv4 address on `lo`.
+ * @returns false if they cannot be set, as in most containers
+ */
 export function ensureArpSettings(): boolean {
   try {
     for (const [name, values] of Object.entries(ARP_SETTINGS)) {
@@ -71,7 +86,10 @@ export function ensureArpSettings(): boolean {
   }
 }
 
-/** Lets this host serve its connections while another one holds the address. It is never the source of new ones. */
+/**
+ * Adds the address to `lo`, so that this host can serve its open connections while another balancer
+ * holds the address. The kernel never picks it as the source of a new connection.
+ */
 export async function addToLoopback(ip: string): Promise<void> {
   const options = isIpv6(ip) ? ['nodad', 'preferred_lft', '0'] : ['scope', 'host']
   await run('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', 'lo', ...options)
@@ -115,7 +133,10 @@ export async function listClients(ip: string): Promise<string[]> {
   return open.map(({ client }) => client).filter(client => !client.startsWith(`${ip}:`))
 }
 
-/** Returns the ports with a socket that listens on the address itself. Such a socket takes the packets of unknown connections. */
+/**
+ * Returns the ports on which a socket is bound to this very address, not to the wildcard address. Such a
+ * socket would receive the packets that must be forwarded to the former active balancer.
+ */
 export async function boundPorts(ip: string): Promise<number[]> {
   return (await listSockets(ip, 'listening')).map(({ port }) => port)
 }
@@ -138,12 +159,18 @@ export async function forgetEndedConnections(ip: string): Promise<boolean> {
   return left < before.size || (await countLeft()) === 0
 }
 
-/** Sends a reset to the clients that are left, so that those who only read do not wait for ever. */
+/**
+ * Resets all remaining connections to the address. Otherwise a client that only reads would wait for
+ * ever.
+ */
 export function resetConnections(ip: string): Promise<void> {
   return destroySockets(ip, 'connected')
 }
 
-/** Takes an address and its table from this host. Programs can be missing, so failures are ignored. */
+/**
+ * Removes an address and its nft table from this host. Failures are ignored, because `ip`, `ss` or `nft`
+ * may not be installed.
+ */
 export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
   // The address goes first. With it and without the table, this host would reset the connections of the former active balancer.
@@ -151,7 +178,10 @@ export async function releaseAddress(ip: string): Promise<void> {
   await succeeds(setTable(ip, undefined))
 }
 
-/** Replaces the address's table in one step. @param via undefined deletes it */
+/**
+ * Replaces the address's nft table atomically.
+ * @param via where the table forwards packets to. Undefined deletes the table
+ */
 export async function setTable(ip: string, via: VipPlace | undefined): Promise<void> {
   await run('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
 }
@@ -160,7 +190,7 @@ export function hasTable(ip: string): Promise<boolean> {
   return succeeds(run('nft', `list chain ${tableOf(ip)} first`))
 }
 
-/** Asks the kernel whether it would take the table. Changes nothing. */
+/** Checks whether the kernel would accept the address's nft table. Changes nothing. */
 export function canLoadTable(ip: string, via: VipPlace): Promise<boolean> {
   return succeeds(run('nft', '--check', tableText(ip, via)))
 }
@@ -169,7 +199,10 @@ async function destroySockets(ip: string, state: string): Promise<void> {
   await succeeds(run('ss', '-HKtn', 'state', state, 'src', `[${ip}]`))
 }
 
-/** A socket on `::` shows IPv4 as `[::ffff:10.0.0.9]:80`. Returns clients as HAProxy writes them, without brackets. */
+/**
+ * Lists the TCP sockets of an address with `ss`. Clients are returned in HAProxy's form:
+ * `[::ffff:10.0.0.9]:80`, from a socket on `::`, becomes `10.0.0.9:80`.
+ */
 async function listSockets(ip: string, states: 'connected' | 'listening') {
   const filter = states === 'listening' ? ['-l'] : ['state', states]
   const lines = (await run('ss', '-Htn', ...filter, 'src', `[${ip}]`)).split('\n')

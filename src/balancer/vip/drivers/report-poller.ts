@@ -5,7 +5,8 @@ import { OTHERS_MAX, report } from '../report.ts'
 import type { AddressProblem } from '../status.ts'
 
 /**
- * Asks with the balancer key. The answer comes when the report's version is not `since`, or after `REPORT_WAIT_MS`.
+ * Asks another balancer for its report, authenticated with the balancer key. This is a long poll: the
+ * answer comes when the report's version differs from `since`, or after `REPORT_WAIT_MS`.
  * @throws if there is no answer within about a second
  */
 export type AskForReport = (
@@ -17,8 +18,8 @@ export type AskForReport = (
 export const REPORT_WAIT_MS = 250
 const RETRY_MS = 250
 /**
- * The pause before a balancer is asked again that is unknown or not alive. A member without the balancer
- * key must not keep this agent busy.
+ * The pause before the next request to a balancer that is unknown or not alive. It is long, so that a
+ * member without the balancer key cannot keep this agent busy.
  */
 const UNTRUSTED_RETRY_MS = 1_000
 const UNTRUSTED_AT_ONCE = 8
@@ -45,7 +46,7 @@ export class ReportPoller {
     this.#onReport = onReport
   }
 
-  /** Begins to ask new balancers, and those that have failed to answer. */
+  /** Starts polling new balancers, and retries the balancers whose last request has failed. */
   refresh(): void {
     const nowMs = this.#clock.nowMs()
     const { members } = this.#others
@@ -63,7 +64,7 @@ export class ReportPoller {
     }
   }
 
-  /** Ends all questions until the next `refresh`. */
+  /** Aborts all open requests. Polling starts again with the next `refresh`. */
   pause(): void {
     this.#abort.abort()
     this.#abort = new AbortController()

@@ -1,4 +1,7 @@
-/** The loop for all addresses of this balancer. Each event and a timer ask for a pass: observe the host, let `LocalBalancer` decide, apply. */
+/**
+ * The control loop for all shared addresses of this balancer. Each event and a timer trigger a pass. A
+ * pass observes the host, lets `LocalBalancer` decide, and applies the decision.
+ */
 import { join } from 'node:path'
 import * as z from 'zod'
 import {
@@ -36,7 +39,7 @@ import {
 } from '../status.ts'
 import type { AddressFacts } from '../view.ts'
 
-/** The ways to the other balancers. */
+/** Lists the other balancers of the ring, and exchanges messages with them. */
 export interface BalancerRing {
   balancers(): BalancerMembers
   /** True if this node wants to join a ring, and has found no member yet. */
@@ -56,7 +59,7 @@ export interface SharingDeps
   readonly ring: BalancerRing
   readonly settings: () => AddressSettings
   readonly health: () => HealthFacts
-  /** Returns the balancers whose stick tables are still on their way to this one. */
+  /** Returns the balancers from which this balancer's HAProxy is still receiving stick tables. */
   readonly learningFrom: () => readonly string[]
   /** Says why a service does not run. */
   readonly explain: (status: ServiceStatus) => string | undefined
@@ -75,7 +78,10 @@ const HOST_CHECK_EVERY_MS = 1_000
 const FOREIGN_CHECK_EVERY_MS = 10_000
 const FAILURE_SHOWN_MS = 60_000
 
-/** Takes keepalived, addresses and tables from a host that is no balancer any more. Does nothing on other hosts. */
+/**
+ * Cleans up a host that is no longer a balancer: stops keepalived, and removes the shared addresses and
+ * their nft tables. Does nothing on a host that has shared no address.
+ */
 export async function releaseLeftovers(directory: string, deps: KeepalivedDeps): Promise<void> {
   const former = await readSaved(directory)
   if (former === undefined || former.addresses.length === 0) return
@@ -107,7 +113,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   #host = { atMs: -Infinity, problems: [] as AddressProblem[], wasFrozen: false }
   #foreign = { atMs: -Infinity, ids: new Map<number, string>() }
 
-  /** Adopts what an earlier agent has left. A problem does not end the agent: `problems` names it. */
+  /**
+   * Starts the loop, and adopts the keepalived and the addresses of the previous agent. A failure does
+   * not end the agent: `problems` reports it.
+   */
   static async start(deps: SharingDeps): Promise<Sharing> {
     const found = await readSaved(deps.directory)
     const sharing = new Sharing(deps, found?.bootId === bootId() ? found : undefined)
@@ -158,13 +167,19 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return this.#moves.add(listener)
   }
 
-  /** Answers another balancer: when the version is not `since`, or after `REPORT_WAIT_MS`. */
+  /**
+   * Returns this balancer's report for another balancer's long poll. Waits until the version differs
+   * from `since`, but at most `REPORT_WAIT_MS`.
+   */
   async report(since: number | undefined): Promise<Report> {
     await this.#waitUntil(() => this.#version !== since, REPORT_WAIT_MS)
     return { ...this.#ownReport(), version: this.#version }
   }
 
-  /** Takes another balancer's claim that it is active for these addresses. Any member can forge it. */
+  /**
+   * Records another balancer's claim that it is active for these addresses. The claim came by gossip, so
+   * any member could have forged it.
+   */
   takeGossipClaim(node: string, ips: readonly string[]): void {
     this.#balancer.others.takeGossipClaim(node, ips, this.#deps.clock.nowMs())
   }
@@ -209,8 +224,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Gives all addresses to other balancers, if there are any. Takes none from now on, unless it is the last one.
-   * @param graceOver aborted when any successor will do, also one that lacks servers
+   * Hands all addresses over to other balancers, if there are any. From now on, this balancer takes an
+   * address only if no other balancer can.
+   * @param graceOver when this signal aborts, any successor is accepted, even one that lacks servers
    */
   async handOver(graceOver: AbortSignal): Promise<void> {
     const { clock } = this.#deps
@@ -226,8 +242,9 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Waits for the connections of a balancer that has handed over, until `failover.drain` has passed since then.
-   * @returns the number of connections that are left
+   * Waits until the connections that remain after `handOver` have ended. Gives up when `failover.drain`
+   * has passed since the handover.
+   * @returns the number of connections that are still open
    */
   async drain(signal: AbortSignal): Promise<number> {
     const { clock, settings } = this.#deps
@@ -238,7 +255,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     return sumOf(draining(), ({ election }) => election.report(clock.nowMs()).connections ?? 0)
   }
 
-  /** Ends keepalived. The addresses stay on `lo` until the disposal, so that HAProxy can finish its answers. */
+  /**
+   * Stops keepalived. The addresses stay on `lo` until this object is disposed, so that HAProxy can
+   * finish its responses.
+   */
   async stop(): Promise<void> {
     if (this.#state !== 'running') return
     this.#state = 'stopped'
@@ -248,7 +268,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.wake()
   }
 
-  /** Releases this object. Without `stop` or `handOver`, the addresses stay as they are, for the next agent. */
+  /**
+   * Ends the loop. After `stop` or `handOver`, it also removes the addresses from this host. Otherwise
+   * they stay for the next agent.
+   */
   async [Symbol.asyncDispose](): Promise<void> {
     const isFinal = this.#state === 'stopped' || this.#balancer.isLeaving
     this.#state = 'ended'
@@ -333,7 +356,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     address.place = place ?? address.place
   }
 
-  /** Finds what the host lacks, and replaces a keepalived that no longer works. */
+  /**
+   * Checks the host for missing programs and rights, and for router ids of other keepalived processes.
+   * Restarts keepalived if it is frozen or stuck.
+   */
   #checkHost(nowMs: number): void {
     if (nowMs - this.#host.atMs < HOST_CHECK_EVERY_MS) return
     const missing = ['keepalived', 'ip'].filter(program => !hasProgram(program))
@@ -445,7 +471,10 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
     this.#failure = { detail, atMs: this.#deps.clock.nowMs() }
   }
 
-  /** Resolves when the condition holds after a pass, or the time is up, or the signal is aborted, or this ends. */
+  /**
+   * Waits until `isDone` is true after a pass. Also resolves after `maxMs`, when the signal aborts, or
+   * when this object is disposed.
+   */
   #waitUntil(isDone: () => boolean, maxMs = Infinity, signal?: AbortSignal): Promise<void> {
     const hasEnded = () => this.#state === 'ended' || signal?.aborted === true || isDone()
     if (hasEnded()) return Promise.resolve()

@@ -3,14 +3,22 @@ import * as z from 'zod'
 import { hasCode, JobQueue, messageOf } from '../../tools/index.ts'
 import { EngineError, EngineUnreachableError } from '../errors.ts'
 
-/** The API of Docker 20.10. Newer engines accept it, or say which one they need. */
+/** The API version of Docker 20.10. Newer engines accept it, or report their minimum version. */
 const API_VERSION = '1.41'
-/** The engine can need some seconds to start a container when its disk is slow. */
+/**
+ * The default timeout of a request. It is long, because a container can take seconds to start on a slow
+ * disk.
+ */
 const ANSWER_MS_MAX = 60_000
-/** An engine that hangs does not even tell its version. */
+/**
+ * The timeout of the first request, which asks for the version. It is short, to detect a hung engine.
+ */
 const VERSION_MS_MAX = 5_000
 const ANSWER_BYTES_MAX = 16 * 2 ** 20
-/** A proxy before the engine can answer with a whole page. */
+/**
+ * The maximum length of an error text that is not JSON. A proxy in front of the engine can answer with a
+ * whole page.
+ */
 const MESSAGE_LENGTH_MAX = 1_000
 
 const Version = z.object({
@@ -24,7 +32,7 @@ type Query = Readonly<Record<string, string | number | undefined>>
 
 interface RequestOptions {
   readonly query?: Query
-  /** Is sent as JSON. */
+  /** The request body. It is sent as JSON. */
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
   readonly signal?: AbortSignal | undefined
@@ -32,9 +40,14 @@ interface RequestOptions {
   readonly timeoutMs?: number
 }
 
-/** A container engine. Each request has a connection of its own, so that no request waits for another. */
+/**
+ * A container engine. Each request has a connection of its own, so that no request waits for another.
+ */
 export class DockerClient {
-  /** Starts of containers. If 200 start at once, the engine needs more than a minute for each answer. */
+  /**
+   * The queue that limits how many containers start at once. If 200 start at once, the engine needs more
+   * than a minute for each answer.
+   */
   readonly starts = new JobQueue(4)
   readonly #socketPath: string
   #version: Promise<string> | undefined

@@ -3,14 +3,18 @@ import type { DockerClient } from './client.ts'
 
 const OUTPUT_CHARS_MAX = 4_096
 const READ_BYTES_MAX = 2 ** 20
-/** The words of dash, BusyBox, Bash and the engine. `|| exit 1` hides the status of the shell, but not these. */
+/**
+ * Matches the error messages of dash, BusyBox, Bash and the engine for a command that cannot run. A
+ * check with `|| exit 1` hides the shell's exit status, but not these messages.
+ */
 const CANNOT_RUN =
   /^(\S*\/)?(ba|da|a)?sh: ((line )?\d+: )?\S+: ((command )?not found|Permission denied)\s*$|^OCI runtime exec failed/
 
 /**
- * Runs a container's health check as the engine would. It has no time limit, because the engine cannot end it.
+ * Runs a container's health check as the engine would. There is no time limit, because the engine cannot
+ * kill the command.
  * @param test such as `['CMD-SHELL', 'true']`
- * @returns the `ExitCode` -1 if the check still runs, because it writes without end
+ * @returns the result. `ExitCode` is -1 if the check has exceeded the output limit and still runs
  * @throws EngineError, EngineUnreachableError
  */
 export async function runHealthCheck(

@@ -46,16 +46,19 @@ export async function pullImage(
   throw new EngineError(500, `cannot pull the image ${image}: ${problem}${advice}`)
 }
 
-/** Docker Hub has this name in the file with the credentials. */
+/** The key of Docker Hub in `config.json`, where `docker login` saves credentials. */
 const DOCKER_HUB = 'https://index.docker.io/v1/'
 
-/** Returns the registry's host name. An image without one is on Docker Hub. */
+/** Returns the host name of an image's registry, or `DOCKER_HUB` if the image names no registry. */
 function registryOf(image: string): string {
   const [first = '', ...rest] = image.split('/')
   return rest.length > 0 && /[.:]|^localhost$/.test(first) ? first : DOCKER_HUB
 }
 
-/** Returns what `docker login` has saved, as the engine wants it. Credential helpers are not asked. */
+/**
+ * Returns the credentials that `docker login` has saved, encoded for the header `X-Registry-Auth`.
+ * Credential helpers are not used.
+ */
 function credentialsFor(registry: string): string | undefined {
   const folder = process.env['DOCKER_CONFIG'] ?? join(homedir(), '.docker')
   try {

@@ -85,7 +85,7 @@ export class EventLog implements AsyncDisposable {
   #gap: Gap | undefined
   #writing: Promise<void> | undefined
   readonly #reads = new JobQueue()
-  /** Gets each new record, even if the disk is full. */
+  /** The listeners that are called for each new record, even if the disk is full. */
   readonly listeners: Listeners<EventLogRecord>
   #syncing: Promise<void> = Promise.resolve()
   #syncTimer: Timer | undefined
@@ -99,7 +99,7 @@ export class EventLog implements AsyncDisposable {
     this.#writer = new SegmentWriter(config, deps.open ?? openFile)
   }
 
-  /** Undefined if the event log can be written. */
+  /** A sentence that says why the event log cannot be written. Undefined while writing works. */
   get problem(): string | undefined {
     if (this.#gap === undefined) return undefined
     const { reason, lostCount } = this.#gap
@@ -121,12 +121,12 @@ export class EventLog implements AsyncDisposable {
     return Number.isFinite(minAt) ? minAt : undefined // infinite if unknown
   }
 
-  /** Older records were deleted. */
+  /** The index at which the oldest segment begins. Older records were deleted. */
   get firstIndex(): number {
     return this.#writer.segments[0]?.firstIndex ?? 0
   }
 
-  /** No record has a higher index. */
+  /** The highest index that was used so far. No record has a higher index. */
   get lastIndex(): number {
     return this.#nextIndex - 1
   }
@@ -337,7 +337,10 @@ export class EventLog implements AsyncDisposable {
     if (missing > 0) this.append({ kind: 'agent', event: 'gap', missing, reason })
   }
 
-  /** @param batch records that have left the queue, but could not be written */
+  /**
+   * Handles a disk error: starts a gap, drops the queued records, and schedules a retry.
+   * @param batch records that have left the queue, but could not be written
+   */
   async #handleFailure(failure: unknown, batch: readonly QueuedRecord[]): Promise<void> {
     const gap = this.#startGap(messageOf(failure))
     gap.lostCount += batch.length

@@ -23,11 +23,12 @@ export interface LoadedEventLog extends NewestSegment {
   readonly segments: readonly Segment[]
 }
 
-/** Number of indexes to skip after a segment that cannot be read. No segment has so many. */
+/** Number of indexes to skip after an unreadable segment. It is more than any segment can hold. */
 const UNREADABLE_SKIP = 1e9
 
 /**
- * Reads the whole newest segment, but only the start of the others.
+ * Loads the event log from its directory. Reads the whole newest segment, but only the start of the
+ * older segments.
  * @throws the system's error
  */
 export async function loadEventLog(directory: string): Promise<LoadedEventLog> {

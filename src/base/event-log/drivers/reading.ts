@@ -5,7 +5,7 @@ import { type EventLogPage, type EventLogQuery, PageBuilder } from '../query.ts'
 import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
 import { linesIn, type Segment } from './segments.ts'
 
-/** The servers of all pools at an earlier time, as the event log tells them. */
+/** The servers of all pools at an earlier time, rebuilt from the event log. */
 export interface PastPools {
   readonly servers: readonly PoolServer[]
   readonly agent: LastAgentEvent | undefined
@@ -45,7 +45,10 @@ async function readInto(builder: PageBuilder, path: string): Promise<void> {
   }
 }
 
-/** @param nextFirstIndex where the next segment starts. Default: there is none */
+/**
+ * True if the segment may contain records that match the query.
+ * @param nextFirstIndex the first index of the next segment. Default: there is no next segment
+ */
 function mayContain(
   segment: Segment,
   query: EventLogQuery,
@@ -58,8 +61,8 @@ function mayContain(
 }
 
 /**
- * Rebuilds the pools of the time `ms`. If the clock was set back and showed `ms` twice, the
- * second time counts.
+ * Rebuilds the pools as they were at the time `ms`. If the clock was set back and passed `ms` twice, the
+ * later moment is used.
  * @returns undefined if the event log has no records of that time
  */
 export async function readPools(

@@ -14,7 +14,7 @@ export const openFile: OpenFile = (path, isNew) => open(path, isNew ? 'ax' : 'a'
  * A full event log usually has at least this many segments, so deleting the oldest loses little.
  */
 const SEGMENTS_MIN = 16
-/** A segment of this size is read in about 20 ms. */
+/** The maximum size of a segment. Reading a segment of this size takes about 20 ms. */
 const SEGMENT_BYTES_MAX = 4 * 1024 * 1024
 
 export interface EventLogConfig {
@@ -101,7 +101,7 @@ export class SegmentWriter {
     await closeSynced(previousFile)
   }
 
-  /** Appends lines to the newest segment. If it throws, the file can have a part of them. */
+  /** Appends lines to the newest segment. After an error, some of the bytes may be in the file. */
   async append(bytes: Buffer, minAt: number, maxAt: number): Promise<void> {
     const last = this.#segments.at(-1)
     if (this.#file === undefined || last === undefined) throw new Error('there is no segment')

@@ -1,4 +1,7 @@
-/** Turns settings and a tool's variables into a way to reach a server. */
+/**
+ * Builds the address, TLS options and credentials for a server. They come from settings, and from the
+ * environment variables of the server's own tool, such as Consul.
+ */
 import { isIP } from 'node:net'
 import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../tools/index.ts'
 import type { Secret } from './local-port.ts'
@@ -8,11 +11,11 @@ const FILE_BYTES_MAX = 2 ** 20
 
 /** One address of a server. */
 export interface RemoteAddress {
-  /** For people, such as `10.0.0.8:8500`. */
+  /** The address as it is shown in messages, such as `10.0.0.8:8500`. */
   readonly name: string
   readonly socket: { readonly host: string; readonly port: number } | { readonly socketPath: string }
   readonly usesTls: boolean
-  /** The path before each request, behind a proxy. Empty, or like `/consul`. */
+  /** The prefix of each request's path, for a server behind a proxy. Empty, or for example `/consul`. */
   readonly prefix: string
 }
 
@@ -22,17 +25,20 @@ export interface Tls {
   readonly cert?: string | undefined
   readonly key?: string | undefined
   readonly serverName?: string | undefined
-  /** A variable of the tool has switched the check of the certificate off. */
+  /** True if the server's certificate is not verified, for example because of `NOMAD_SKIP_VERIFY`. */
   readonly skipsVerify?: boolean | undefined
 }
 
 export interface Connection {
-  /** At least one. */
+  /** The addresses of the server. There is at least one. */
   readonly endpoints: readonly RemoteAddress[]
   readonly tls: Tls
-  /** With names in lower case. */
+  /** The headers for every request, with names in lower case. */
   readonly headers: Readonly<Record<string, string>>
-  /** Set it if requests carry a token or a password. */
+  /**
+   * Limits which local users may receive the credentials. Set it if requests carry a token or a
+   * password.
+   */
   readonly secret?: Secret | undefined
 }
 
@@ -91,7 +97,7 @@ export async function readToken(path: string | undefined, given?: string): Promi
   return token || undefined
 }
 
-/** Reads a truth value as Go does. @returns undefined if the variable is not set */
+/** Reads a boolean environment variable as Go does. @returns undefined if the variable is not set */
 export function readFlag(
   env: Readonly<Record<string, string | undefined>>,
   name: string,
@@ -108,7 +114,11 @@ export interface Credentials {
   readonly password: string
 }
 
-/** A password can have spaces, so only the end of its line is cut off. @throws an error for the operator */
+/**
+ * Returns the user, and the password from `password_file`. Only the final newline is removed, because a
+ * password can have spaces.
+ * @throws an error for the operator
+ */
 export async function readLogin(
   given: { readonly user?: string | undefined; readonly password_file?: string | undefined } = {},
 ): Promise<Credentials | undefined> {
@@ -149,7 +159,7 @@ const NETWORK_PROBLEMS: Readonly<Record<string, string>> = {
   EPROTO: 'does not speak TLS, or refuses the client certificate',
 }
 
-/** Says what an error of a socket means. The text follows the address in a sentence. */
+/** Describes a socket error, such as `refuses the connection`. The caller puts the address before it. */
 export function networkProblem(failure: unknown): string {
   const { code = '' } = failure as NodeJS.ErrnoException
   if (code.startsWith('HPE_')) return 'answers no HTTP; it may want https://'

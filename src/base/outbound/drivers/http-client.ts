@@ -1,4 +1,7 @@
-/** HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for each answer. */
+/**
+ * HTTP for registries and log servers: several addresses, TLS, a deadline for each wait, and a limit for
+ * each answer.
+ */
 import { type IncomingHttpHeaders, type IncomingMessage, request as plainRequest } from 'node:http'
 import type { Socket } from 'node:net'
 import type * as z from 'zod'
@@ -6,37 +9,51 @@ import { type Clock, formatAge, messageOf, quoteLine } from '../../tools/index.t
 import { type Connection, type RemoteAddress, networkProblem, tlsOptionsOf } from './connection.ts'
 import { localPortProblem } from './local-port.ts'
 
-/** Consul's answer for 5,000 instances has about 10 MiB. */
+/** The default size limit of an answer. Consul's answer for 5,000 instances has about 10 MiB. */
 const ANSWER_BYTES_MAX = 32 * 2 ** 20
-/** To check a million items would block the agent for many seconds. Swarm also lists tasks that have ended. */
+/**
+ * The maximum number of items in an answer. Validating a million items would block the agent for many
+ * seconds. The limit is still high, because Swarm also lists tasks that have ended.
+ */
 const ITEMS_MAX = 50_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
-/** A shorter one could be any word of an answer. */
+/**
+ * Only secrets of at least this length are hidden. A shorter secret could match any word of an answer.
+ */
 const SECRET_LENGTH_MIN = 6
 const HIDDEN = '***'
-/** The reader of a watch pauses between two lists. With Node's 16 kB, it would get one large event for each pause. */
+/**
+ * The size of the read buffer. The caller of `watch` pauses between two batches of events. With Node's
+ * default of 16 kB, each batch would hold only one large event.
+ */
 const READ_AHEAD_BYTES = 4 * 2 ** 20
 const ANSWER_MS_MAX = 10_000
-/** With dropped packets, the next address is tried after this time. */
+/** The connect timeout. If packets are dropped, the next address is tried after this time. */
 const CONNECT_MS_MAX = 3_000
-/** Finds a cut cable during a long poll, after about 15 s. */
+/**
+ * The idle time before TCP keepalive probes begin. They detect a dead connection during a long poll
+ * after about 15 s.
+ */
 const KEEP_ALIVE_MS = 5_000
 
 export interface HttpRequest {
   /** Default: `GET`. */
   readonly method?: string
-  /** Begins with a slash. The caller encodes the names in it. */
+  /** The URL path, with a leading slash. The caller must URL-encode the names in it. */
   readonly path: string
   readonly query?: Readonly<Record<string, string | number | readonly string[] | undefined>>
-  /** Is sent as JSON. A `Buffer` is sent as it is. */
+  /** The request body. A `Buffer` is sent unchanged, and any other value as JSON. */
   readonly body?: unknown
-  /** With names in lower case. */
+  /** Additional headers, with names in lower case. */
   readonly headers?: Readonly<Record<string, string>>
-  /** For the whole answer, also for a stream. Default: 10 s. */
+  /** The time limit for the whole answer, even if it is a stream. Default: 10 s. */
   readonly timeoutMs?: number
-  /** For `ask`. Default: 32 MiB. */
+  /** The size limit of the answer. Only `ask` uses it. Default: 32 MiB. */
   readonly answerBytesMax?: number
-  /** Takes the secrets of the request also out of a good answer. Set it if people see words from that answer. */
+  /**
+   * If true, the request's token or password is also hidden in a successful answer, as it is in errors.
+   * Set it if text from the answer is shown to people.
+   */
   readonly hidesSecrets?: boolean
   readonly signal: AbortSignal
 }
@@ -48,11 +65,14 @@ export interface HttpAnswer<T> {
   readonly headers: IncomingHttpHeaders
 }
 
-/** The server has answered with a status of 300 or more. Redirects are not followed, because of the token. */
+/**
+ * The server has answered with a status of 300 or more. Redirects are not followed, so that the token
+ * goes to no other server.
+ */
 export class StatusError extends Error {
   readonly status: number
   readonly headers: IncomingHttpHeaders
-  /** The first bytes of the body. They can repeat a secret, so they are private. */
+  /** The first bytes of the body. The field is private, because the body can contain a secret. */
   readonly #body: string
   readonly #secrets: readonly string[]
 
@@ -67,8 +87,9 @@ export class StatusError extends Error {
   }
 
   /**
-   * Searches the body as the server has sent it, because a short token can also be a part of a name.
-   * @returns the first group of the pattern, or else the match. `***` if that is a secret
+   * Searches the original body, in which secrets are not hidden. Hiding a short token could damage a
+   * name that contains the same letters.
+   * @returns the pattern's first group, or else the whole match. `***` if the result is a secret
    */
   find(pattern: RegExp): string | undefined {
     const [match, found = match] = pattern.exec(this.#body) ?? []
@@ -77,8 +98,9 @@ export class StatusError extends Error {
 }
 
 /**
- * A client for one registry or log server. After a failure of the network, garbage, or a status of 500 or more, the next
- * request goes to the next address. Each message of an error is a part of a sentence for the operator.
+ * A client for one registry or log server. It switches to the server's next address after a network
+ * error, an invalid answer, or a status of 500 or more. Its error messages are written to be used inside
+ * a sentence for the operator.
  */
 export class HttpClient {
   readonly #clock: Clock
@@ -91,7 +113,10 @@ export class HttpClient {
     this.#connect = connect
   }
 
-  /** Sends a request, and checks its JSON. An empty body is `undefined`. @throws StatusError, or an Error */
+  /**
+   * Sends a request, and checks its JSON. An empty body is `undefined`.
+   * @throws StatusError, or an Error
+   */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>): Promise<HttpAnswer<T>> {
     using exchange = await this.#open(request)
     try {
@@ -111,7 +136,10 @@ export class HttpClient {
     }
   }
 
-  /** Like `ask`, for an answer with one JSON document in each line. Yields all documents that have come together. */
+  /**
+   * Like `ask`, for a stream with one JSON document per line. Documents that arrive together are yielded
+   * as one batch.
+   */
   async *watch<T>(request: HttpRequest, schema: z.ZodType<T>): AsyncGenerator<T[]> {
     using exchange = await this.#open(request)
     try {
@@ -132,12 +160,17 @@ export class HttpClient {
     }
   }
 
-  /** Sends the next request to the next address. Call it after an error inside a good answer. */
+  /**
+   * Switches to the next address. Call it if an answer has a good status, but its body reports an error.
+   */
   useNextAddress(): void {
     this.#turn++
   }
 
-  /** An address that takes no connection has got nothing. So the others are tried at once. */
+  /**
+   * Sends the request. If an address accepts no connection, tries the next address at once. This is
+   * safe, because nothing was sent yet.
+   */
   async #open(request: HttpRequest) {
     const connection = await this.#connect()
     for (let left = connection.endpoints.length; ; left--) {
@@ -224,7 +257,7 @@ export class HttpClient {
 class NotConnectedError extends Error {}
 class GarbageError extends Error {}
 
-/** Begins to connect. Nothing is written before `sent.end`. */
+/** Creates the request and begins to connect. Nothing is sent before the caller calls `sent.end`. */
 async function prepare(endpoint: RemoteAddress, connection: Connection, request: HttpRequest) {
   const { method = 'GET', path, query = {}, body } = request
   const parameters = new URLSearchParams(
@@ -284,7 +317,7 @@ function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
 }
 
-/** Returns the length of the longest list in the first levels. */
+/** Returns the size of the largest array or object in the top `levels` levels of the JSON. */
 function itemsIn(json: unknown, levels = 3): number {
   if (Array.isArray(json)) return json.length
   if (typeof json !== 'object' || json === null || levels === 0) return 0
@@ -292,7 +325,9 @@ function itemsIn(json: unknown, levels = 3): number {
   return values.reduce<number>((max, value) => Math.max(max, itemsIn(value, levels - 1)), values.length)
 }
 
-/** Kubernetes, Docker, etcd and Elasticsearch put their words into JSON. */
+/**
+ * Extracts the error message from a body. Kubernetes, Docker, etcd and Elasticsearch wrap it in JSON.
+ */
 function messageIn(body: string): string {
   try {
     const { message, error } = JSON.parse(body) as { message?: unknown; error?: { reason?: unknown } }
@@ -302,7 +337,10 @@ function messageIn(body: string): string {
   }
 }
 
-/** Some servers repeat a wrong token or password in their answer, and `muster status` shows that answer to others. */
+/**
+ * Replaces the secrets in a text by `***`. Some servers repeat a wrong token or password in their
+ * answer, and `muster status` shows that answer to other users.
+ */
 function withoutSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
 }

@@ -1,4 +1,7 @@
-/** Each user of a host can take a free port. So without TLS, a secret goes only to a user who is meant to have it. */
+/**
+ * Checks which user owns a local port before a secret is sent there without TLS. Any user of a host can
+ * listen on a free port, and could so steal the secret.
+ */
 import { stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -6,18 +9,22 @@ import { canonicalIp, findAccount, listenersBehind } from '../../tools/index.ts'
 
 /** Says who may get a token or a password on this host, besides root and the agent's user. */
 export interface Secret {
-  /** The users as whom packages run the server. */
+  /** The system users under which the server's packages run it, such as `consul`. */
   readonly users: readonly string[]
-  /** Its owner can read the secret anyway. Undefined: the secret is in a variable or a kubeconfig. */
+  /**
+   * The file that holds the secret. Its owner is trusted, because the owner can read the secret anyway.
+   * Undefined if the secret comes from a variable or a kubeconfig.
+   */
   readonly file: string | undefined
 }
 
-/** A lookup starts two processes, and blocks the agent meanwhile. */
+/** A cache of user names. Each lookup starts two processes, and blocks the agent meanwhile. */
 const namesByUid = new Map<number, string | undefined>()
 
 /**
- * Says why the far end of a connected socket must not get a secret. The text follows the address in a sentence.
- * @returns undefined if it may, or if it is on another host
+ * Checks whether the peer of a connected socket may receive a secret.
+ * @returns the reason against it, as a text to put after the address. Undefined if the peer is trusted,
+ * or is on another host
  */
 export async function localPortProblem(socket: Socket, secret: Secret): Promise<string | undefined> {
   const { remoteAddress: ip, remotePort: port, localAddress, localPort } = socket

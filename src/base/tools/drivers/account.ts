@@ -1,4 +1,4 @@
-/** The users of this host, and what they can change. */
+/** Looks up the users of this host, and checks which files they can change. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, lstatSync, readlinkSync, type Stats } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
@@ -12,30 +12,39 @@ export interface Account {
   readonly home: string
 }
 
-/** A file, directory or link on the way to a path. Whoever can change it decides what the path is. */
+/**
+ * One component of a path: a file, directory or link. A user who can change it controls where the path
+ * leads.
+ */
 export interface PathEntry {
   readonly path: string
   readonly uid: number
   readonly gid: number
   /** The users who can change the entry besides its owner. */
   readonly sharedWith: 'nobody' | 'group' | 'all'
-  /** True for a directory such as /tmp, if the next entry does not exist. Only its creator could change it. */
+  /**
+   * True for a sticky directory such as /tmp, if the path's next component does not exist yet. Other
+   * users can create that component, but cannot replace it once it exists.
+   */
   readonly canOnlyCreate?: boolean
 }
 
 const SYSTEM_DIRECTORIES = ['/usr/bin', '/bin', '/usr/sbin', '/sbin', '/run/current-system/sw/bin']
 const LOOKUP_MS = 10_000
-/** The kernel's limit. */
+/** The maximum number of symbolic links in one path, as in the kernel. */
 const LINKS_MAX = 40
 const STICKY = 0o1000
 
-/** Returns the path of a program of the system. PATH is not used, because it can lead to an application's files. */
+/**
+ * Returns the path of a program of the system. PATH is not used, because it can lead to an application's
+ * files.
+ */
 export function systemProgram(name: string): string {
   const paths = SYSTEM_DIRECTORIES.map(directory => `${directory}/${name}`)
   return paths.find(path => existsSync(path)) ?? `/usr/bin/${name}`
 }
 
-/** @param user a name or a uid. @returns undefined if there is no such user */
+/** Looks up a user by name or uid. @returns undefined if there is no such user */
 export function findAccount(user: string): Account | undefined {
   const outputOf = (program: string, ...args: string[]) =>
     execFileSync(systemProgram(program), args, { encoding: 'utf8', timeout: LOOKUP_MS, stdio: 'pipe' })
@@ -49,8 +58,8 @@ export function findAccount(user: string): Account | undefined {
 }
 
 /**
- * Returns the beginning of a command that runs the rest of it with these rights. This beginning runs as
- * root, so it must not get the variables of an application.
+ * Returns a `setpriv` prefix that runs a command with this user's ids. `setpriv` itself runs as root, so
+ * it must not get the environment variables of an application.
  */
 export function commandAs(
   { uid, gid, groups }: Pick<Account, 'uid' | 'gid' | 'groups'>,
@@ -61,8 +70,8 @@ export function commandAs(
 }
 
 /**
- * Returns the entries on the way to a path that somebody besides root can change. Follows links. If
- * the path does not exist, those who can create it count.
+ * Returns the components of a path that a user other than root can change. Follows links. If the path
+ * does not exist, checks who can create it.
  */
 export function foreignEntriesOf(path: string): PathEntry[] {
   const entries: PathEntry[] = []
@@ -103,7 +112,10 @@ function missingIn(directory: string): PathEntry[] {
   return entryOf(directory).map(entry => ({ ...entry, canOnlyCreate }))
 }
 
-/** @param options.isPassed the way goes on with an entry that exists in this directory */
+/**
+ * Reads the owner and the write permissions of a path. Returns an empty list if the path is missing.
+ * @param options.isPassed true for a directory in which the path's next component exists
+ */
 function entryOf(path: string, { isPassed = false } = {}): PathEntry[] {
   const stats = statsOf(path)
   if (stats === undefined) return []

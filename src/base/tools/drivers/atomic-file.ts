@@ -41,7 +41,7 @@ export async function replaceFile(
   }
 }
 
-/** Two writes to one path at the same time need different names. */
+/** The names of the temporary files in use. Two concurrent writes to one path need different names. */
 const temporaries = new Set<string>()
 
 function temporaryFor(path: string): string {

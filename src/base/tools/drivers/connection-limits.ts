@@ -6,10 +6,12 @@ const OF_UNTRUSTED_MAX = 128
 const OF_MEMBERS_MAX = 256
 
 /**
- * Limits the connections that have not shown a key yet: for each address, for all untrusted peers, and
- * for all addresses of members. A new connection is never refused. It pushes out the oldest one of
- * the address that has the most, so a peer that is done in a few ms always gets its turn.
- * @returns a function for a connection that has shown a key. Then it no longer counts
+ * Limits the connections that have not authenticated yet. There are three limits: per IP address, for
+ * all untrusted peers together, and for all members together.
+ * A new connection is never refused. Instead, the address with the most connections loses its oldest
+ * connection. So a peer that needs only a few ms always gets through.
+ * @returns a function to call when a connection has authenticated. It frees that connection from the
+ * limits
  */
 export function limitConnections(
   server: Server,
@@ -40,7 +42,7 @@ export function limitConnections(
   }
 }
 
-/** A server on `::` sees `::ffff:10.0.0.1` for `10.0.0.1`. */
+/** Returns the peer's IP address without the prefix `::ffff:`, which a server on `::` sees for IPv4. */
 function ipOf({ remoteAddress = '' }: Socket): string {
   return remoteAddress.replace(/^::ffff:(?=\d+\.)/, '')
 }

@@ -1,11 +1,16 @@
 import { readFileSync } from 'node:fs'
 
-/** Programs that start the container's command, and end with it. */
+/** Matches the init programs of containers. They start the container's command, and exit with it. */
 const INIT = /^(tini|docker-init|catatonit|dumb-init)$/
-/** Engines mount /etc/hostname from the folder of the container, whose name is its id. */
+/**
+ * Finds the container's id in `/proc/self/mountinfo`. Engines mount /etc/hostname from a folder that is
+ * named after the id.
+ */
 const CONTAINER_ID = /\/([0-9a-f]{64})\/(?:userdata\/)?hostname /
 
-/** True if this process is the command of a container, which ends with it. */
+/**
+ * True if this is the main process of a container, so that the container stops when the process exits.
+ */
 export function isMainOfContainer(): boolean {
   return process.pid === 1 || INIT.test(readText(`/proc/${process.ppid}/comm`).trim())
 }
@@ -14,7 +19,10 @@ export function isRoot(): boolean {
   return process.getuid?.() === 0
 }
 
-/** Returns the name of this host. In a container, it is unique even if several have one `hostname`. */
+/**
+ * Returns the host name. In a container, appends the start of the container's id, because several
+ * containers can have the same `hostname`.
+ */
 export function uniqueHostName(hostName: string, mounts = readText('/proc/self/mountinfo')): string {
   const id = CONTAINER_ID.exec(mounts)?.[1]
   return id === undefined || id.startsWith(hostName) ? hostName : `${hostName}-${id.slice(0, 4)}`
@@ -24,8 +32,8 @@ export function uniqueHostName(hostName: string, mounts = readText('/proc/self/m
 export type TemporaryStorage = 'memory' | 'container' | 'anonymous-volume'
 
 /**
- * Tells if the files in a directory will get lost (proc_pid_mountinfo(5)).
- * @returns undefined if they last, or if that is not known
+ * Returns the kind of temporary storage that a directory is on. See proc_pid_mountinfo(5).
+ * @returns undefined if the storage is permanent, or if its kind is not known
  */
 export function temporaryStorageOf(
   directory: string,

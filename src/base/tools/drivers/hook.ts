@@ -6,15 +6,21 @@ import { runScript } from './script.ts'
 
 /** One run of a command line from the configuration, such as `failover.hook`. */
 export interface HookCall {
-  /** Runs with `/bin/sh -c`, as the agent's user. */
+  /** The command line. It runs with `/bin/sh -c`, as the agent's user. */
   readonly command: string
-  /** Variables besides those of the agent. Their control characters become spaces, because members choose some values. */
+  /**
+   * Environment variables to add to the agent's own. Control characters in them become spaces, because
+   * some values come from other members.
+   */
   readonly env?: Readonly<Record<string, string>>
   /** The text for stdin. Default: none. */
   readonly input?: string
   /** After this time, the command and its children are killed. Default: 30 s. */
   readonly timeoutMs?: number
-  /** An abort kills the command and its children. If its reason is a string, the problem begins with that. */
+  /**
+   * An abort kills the command and its children. If the abort's reason is a string, the result of
+   * `runHook` begins with that string.
+   */
   readonly signal?: AbortSignal
 }
 
@@ -22,8 +28,8 @@ const TIMEOUT_MS = 30_000
 
 /**
  * Runs an operator's command once. Never rejects. The caller decides about a retry, with `backoffMs`.
- * @returns undefined after exit status 0. Otherwise the problem, with the last line of the output and without
- * secrets, such as `exit status 7: "curl: Failed to connect"`
+ * @returns undefined after exit status 0. Otherwise the problem, with the last line of the output and
+ * without secrets, such as `exit status 7: "curl: Failed to connect"`
  */
 export async function runHook(call: HookCall, clock: Clock): Promise<string | undefined> {
   const { command, env = {}, input = '', timeoutMs = TIMEOUT_MS, signal } = call

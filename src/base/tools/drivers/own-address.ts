@@ -18,9 +18,10 @@ export function ownAddressesText(): string {
 }
 
 /**
- * Watches the network interface that has `ip`. An interface without any address, or without a cable,
- * does not count as a change.
- * @param onLook gets the addresses that the interface has in place of `ip`
+ * Watches the network interface that has `ip`, to notice when another address replaces `ip`. An
+ * interface that has no address or no link is not reported as changed.
+ * @param onLook is called after each check, with the addresses that have replaced `ip`. Usually the list
+ * is empty
  */
 export function watchAddress(
   ip: string,

@@ -31,8 +31,8 @@ export function listenProblem(failure: NodeJS.ErrnoException, address: Address):
 }
 
 /**
- * Returns the TCP ports on which somebody listens, on any address. Maps each port to the process.
- * @returns undefined as the process if it belongs to another user
+ * Maps each listening TCP port of this host, on any address, to the process that listens on it. The
+ * value is undefined if the process belongs to another user.
  */
 export function portHolders(
   directory = '/proc/net',
@@ -58,8 +58,9 @@ export function listeningPorts(pid: number): number[] | undefined {
 }
 
 /**
- * Returns the users who listen at the far end of a connection within this host.
- * @returns `['unknown']` if that listener has closed since. Empty if the kernel has passed the connection on, as to a container
+ * Returns the uids of the users who listen on `far`, the server side of a connection within this host.
+ * @returns `['unknown']` if the listener has closed since the connect. An empty list if the kernel has
+ * forwarded the connection, for example to a container
  */
 export async function listenersBehind(
   far: Address,
@@ -80,16 +81,16 @@ export async function listenersBehind(
   return (await Promise.all(tables)).some(table => farEnd.test(table)) ? ['unknown'] : []
 }
 
-/** Below the ports that the system gives to outgoing connections, which begin at 32768. */
+/** The port range for `port: auto`. It is below the system's ephemeral ports, which begin at 32768. */
 const AUTO_PORTS = { first: 20_000, count: 10_000 }
 
 let lastAutoPort: number | undefined
 
 /**
- * Returns a port from 20000 to 29999 on which no process of this host listens. The first port is
- * random, and each call returns the next free one, so that tags can list the ports as a range. All
- * others come before a port is used again, because its service may not listen yet, or because
- * balancers may still send requests there.
+ * Returns a port from 20000 to 29999 on which no process of this host listens. The first port is random.
+ * Each later call returns the next free port, so that tags can list the ports as a range.
+ * A port is reused only after the whole range was used. The reasons: its service may not listen yet, or
+ * balancers may still send requests to it.
  */
 export function freePort(random: Random): number {
   const taken = new Set(listeningSockets('/proc/net').map(({ port }) => port))
@@ -120,7 +121,10 @@ interface ListeningSocket {
 
 const LISTENING = '0A'
 
-/** @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process */
+/**
+ * Lists the listening TCP sockets.
+ * @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process
+ */
 function listeningSockets(directory: string): ListeningSocket[] {
   const rows = ['tcp', 'tcp6'].flatMap(table =>
     readProc([], () => listeningRows(`${directory}/${table}`)),
@@ -137,8 +141,9 @@ function listeningSockets(directory: string): ListeningSocket[] {
 }
 
 /**
- * The kernel lists listening sockets first, then all connections. This function stops at the first
- * connection, because a busy host has so many that reading them would block the agent.
+ * Reads the rows of listening sockets from a table such as `/proc/net/tcp`. The kernel lists these rows
+ * first, so reading stops at the first connection. Reading all connections of a busy host would block
+ * the agent.
  */
 function listeningRows(path: string): string[][] {
   const file = openSync(path, 'r')
@@ -160,7 +165,7 @@ function listeningRows(path: string): string[][] {
   }
 }
 
-/** True if nobody can listen on `ip` while a socket listens on `hexIp` and the same port. */
+/** True if a listener on `hexIp` prevents another listener on `ip` with the same port. */
 function isConflicting(hexIp: string, ip: string): boolean {
   if (/^0+$/.test(hexIp) || ip === '0.0.0.0' || ip === '::') return true
   if (!isIPv4(ip)) return hexIp.length > 8 // any two IPv6 addresses are taken as equal

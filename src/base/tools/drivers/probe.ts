@@ -12,7 +12,7 @@ export type ProbeTarget =
       readonly path: string
       /** The `Host` header. Default: the address. */
       readonly host?: string
-      /** Says in `X-Forwarded-Proto` that the visitor has used HTTPS. */
+      /** If true, the probe sends `X-Forwarded-Proto: https`, as if a visitor had used HTTPS. */
       readonly isHttps?: boolean
     }
 
@@ -111,7 +111,9 @@ function probeHttp(
   return () => httpRequest.destroy()
 }
 
-/** A server for HTTP/2 begins with a frame of this type, for stream 0 (RFC 9113, section 3.4). */
+/**
+ * The type of the SETTINGS frame. An HTTP/2 server sends it first, on stream 0 (RFC 9113, section 3.4).
+ */
 const SETTINGS_FRAME = 4
 
 function failureOf(

@@ -27,7 +27,7 @@ export interface ProcessStat {
   readonly startTime: string
 }
 
-/** Returns undefined if no process with this pid runs. A zombie counts as ended. */
+/** Returns the identity of the process with this pid. Undefined if it has ended or is a zombie. */
 export function identify(pid: number): ProcessIdentity | undefined {
   const stat = readProcess(pid)
   return stat === undefined || isDead(stat)
@@ -35,13 +35,16 @@ export function identify(pid: number): ProcessIdentity | undefined {
     : { pid, startTime: stat.startTime, bootId: bootId() }
 }
 
-/** Tells whether this very process runs. Another process with the same pid does not count. */
+/** True if the identified process still runs. False if another process has reused its pid. */
 export function isAlive(identity: ProcessIdentity): boolean {
   const current = identify(identity.pid)
   return current?.startTime === identity.startTime && current.bootId === identity.bootId
 }
 
-/** Signals this process, but no later one with the same pid. @returns false if it has ended */
+/**
+ * Sends a signal to the identified process, but never to a process that has reused its pid.
+ * @returns false if the process has ended
+ */
 export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals): boolean {
   return isAlive(identity) && sendSignal(identity.pid, signal)
 }
@@ -61,7 +64,10 @@ export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): bo
   return sendSignal(-leader.pid, signal)
 }
 
-/** Returns a group's living processes if its leader also started a session, otherwise none. */
+/**
+ * Returns the living processes of a process group. Finds them only if the group's leader is also a
+ * session leader.
+ */
 export function groupMembers(group: number): ProcessStat[] {
   return processIds()
     .map(readProcess)
@@ -123,8 +129,8 @@ function isDead(stat: ProcessStat): boolean {
 }
 
 /**
- * @returns false if the process has ended. Signal 0 only tests whether this user can signal
- * it.
+ * Sends a signal. Signal 0 only tests whether this user may signal the process.
+ * @returns false if the process has ended, or if that test fails
  */
 function sendSignal(pid: number, signal: NodeJS.Signals | 0): boolean {
   try {

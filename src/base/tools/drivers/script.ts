@@ -26,7 +26,7 @@ export interface RunningScript {
   kill(signal: 'SIGTERM' | 'SIGKILL'): void
 }
 
-/** The same limit as in Serf. */
+/** The maximum size of a script's output that is kept. Serf has the same limit. */
 const OUTPUT_BYTES_MAX = 8192
 
 /**

@@ -6,12 +6,18 @@ import { readRegularFile } from './regular-file.ts'
 
 const FILE_BYTES_MAX = 16 * 2 ** 20
 
-/** Keeps one value as JSON for the agent's next start. The file has the mode 0600, and survives a power cut. */
+/**
+ * Keeps one value as JSON for the agent's next start. The file has the mode 0600, and survives a power
+ * cut.
+ */
 export class StateFile<T> {
   readonly #path: string
   readonly #schema: { parse(json: unknown): T }
   readonly #writes = new JobQueue()
-  /** The write that has not begun. A newer value replaces its value, so a slow disk piles nothing up. */
+  /**
+   * The queued write that has not begun yet. A newer value replaces the queued value, so writes do not
+   * pile up on a slow disk.
+   */
   #waiting: { value: T; readonly done: Promise<void> } | undefined
   #isStale = false
 
@@ -21,7 +27,10 @@ export class StateFile<T> {
     this.#schema = schema
   }
 
-  /** Returns undefined if the file is missing. @throws the system's error, a SyntaxError, or the schema's error */
+  /**
+   * Reads the saved value. Returns undefined if the file is missing.
+   * @throws the system's error, a SyntaxError, or the schema's error
+   */
   async read(): Promise<T | undefined> {
     try {
       return this.#schema.parse(JSON.parse(await readRegularFile(this.#path, FILE_BYTES_MAX)))
@@ -31,14 +40,20 @@ export class StateFile<T> {
     }
   }
 
-  /** Resolves when this value or a newer one is on the disk. @throws the system's error. Then the file is unchanged */
+  /**
+   * Resolves when this value or a newer one is on the disk.
+   * @throws the system's error. Then the file is unchanged
+   */
   write(value: T): Promise<void> {
     this.#waiting ??= { value, done: this.#writes.run(() => this.#writeWaiting()) }
     this.#waiting.value = value
     return this.#waiting.done
   }
 
-  /** Deletes the file if the last write has failed. Use it where an old value is worse than none. Never rejects. */
+  /**
+   * Deletes the file if the last write has failed. Use it where an old value is worse than none. Never
+   * rejects.
+   */
   deleteIfStale(): Promise<void> {
     return this.#writes.run(async () => {
       if (this.#isStale) await rm(this.#path, { force: true }).catch(() => undefined)

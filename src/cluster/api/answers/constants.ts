@@ -1,4 +1,7 @@
-/** Lists that code needs at run time. They have a file of their own, so that nobody loads the schemas for them. */
+/**
+ * The API's constants that are needed at run time. They have their own file, so that importing them does
+ * not load the schemas.
+ */
 
 /** The kinds of event log records. */
 export const HISTORY_KINDS = [
@@ -17,7 +20,10 @@ export const HISTORY_KINDS = [
 
 export const ROLES = ['operator', 'viewer', 'metrics', 'traefik'] as const
 
-/** True for the role of a program. Its key lasts, and needs no link. */
+/**
+ * True for the roles that programs use: Prometheus and Traefik. Their keys never expire, and are issued
+ * directly, without a login link.
+ */
 export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
   return role === 'metrics' || role === 'traefik'
 }
@@ -34,7 +40,7 @@ export const DEPLOY_ENDS = [
   'agent-killed',
 ] as const
 
-/** The times for which a balancer has metrics. Each ends now. */
+/** The time ranges for which a balancer has metrics, such as the last 10 minutes. */
 export const RANGES = ['10m', '1h', '24h', '7d'] as const
 
 /** The limits of the state that all hosts share. Agents with different limits would never agree. */
@@ -42,14 +48,20 @@ export const STATE_LIMITS = {
   /** The maximum size of an entry as JSON, with its key and its writer. */
   entryBytes: 1_024,
   values: 1_024,
-  /** The most values of one writer. With these, one balancer can store a drain for each of 200 hosts, in two pools. */
+  /**
+   * The most values that one node may write. That is enough for one balancer to drain each of 200 hosts
+   * in two pools.
+   */
   valuesOfWriter: 512,
   tombstones: 512,
   /** The most entries that fit into the body of a request. */
   entriesInRequest: 50,
 } as const
 
-/** The impacts on users, the worst first. `diagnostics/alerts/impacts.ts` explains each. */
+/**
+ * The codes for how a fault affects users, the worst first. `diagnostics/alerts/impacts.ts` explains
+ * each code.
+ */
 export const IMPACT_CODES = [
   'down',
   'cut-off',
@@ -73,5 +85,8 @@ export const IMPACT_CODES = [
   'none',
 ] as const
 
-/** The evidence from requests while there is no alert. `stall`: a pool gets requests, and answers none. */
+/**
+ * The codes for what the traffic shows while no alert is firing. `stall`: a pool gets requests, but
+ * answers none.
+ */
 export const EVIDENCE = ['stall', 'answers', 'nothing'] as const

@@ -10,7 +10,9 @@ const ANSWER_MS_MAX = 10_000
 /** Maximum length of a path with parameters. The agent accepts 8 KiB, including headers. */
 const PATH_BYTES_MAX = 7_000
 
-/** The request can be left out if none of its parameters is needed. */
+/**
+ * The last arguments of `apiRequest`. `request` is optional if the endpoint has no required parameter.
+ */
 type Arguments<Request> = object extends Request
   ? [request?: Request, signal?: AbortSignal]
   : [request: Request, signal?: AbortSignal]
@@ -39,7 +41,7 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
   )
 }
 
-/** Returns the path of the socket for Serf's RPC, which is beside that of the API. */
+/** Returns the path of the socket for Serf's RPC, given the path of the API's socket. */
 export function rpcSocketOf(socketPath: string): string {
   return `${socketPath}.rpc`
 }

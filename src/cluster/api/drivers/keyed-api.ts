@@ -22,13 +22,16 @@ interface KeyedApiDeps extends ApiDeps {
   readonly record: (record: AuditRecord) => void
 }
 
-/** Limits for connections that have shown no valid key. A new one pushes out the oldest. */
+/** The most open connections that have not sent a valid key yet. One more closes the oldest of them. */
 const UNTRUSTED_MAX = 128
 const UNTRUSTED_MS_MAX = 5_000
 const NO_KEY = 'the key is missing, expired or revoked; for a new one, run: muster dashboard'
 const NO_CODE = 'this link was used already, is too old, or is for another host; run: muster dashboard'
 
-/** Serves the page to everybody, and the API to those who have a key. It can have several addresses. */
+/**
+ * Serves the dashboard page to everybody, and the API to callers with a key. It can listen on several
+ * addresses.
+ */
 export class KeyedApi implements AsyncDisposable {
   readonly #deps: KeyedApiDeps
   readonly #servers = new Scope()
@@ -48,8 +51,10 @@ export class KeyedApi implements AsyncDisposable {
   }
 
   /**
-   * Listens on a unix socket for HAProxy's workers. Every user may connect, as on loopback.
-   * @param host the name under which HAProxy serves the page. @throws the system's error
+   * Listens on a unix socket to which HAProxy forwards requests for the dashboard. Every local user may
+   * connect, as on loopback.
+   * @param host the host name under which HAProxy serves the dashboard
+   * @throws the system's error
    */
   async listenForProxy(path: string, host: string): Promise<void> {
     await rm(path, { force: true })
@@ -96,7 +101,10 @@ export class KeyedApi implements AsyncDisposable {
     await this.#answerWithKey(request, response, key, () => keys.find(secret) !== undefined)
   }
 
-  /** Answers in the name of the key's user, and takes care that an action is in the event log. */
+  /**
+   * Answers a request that has a valid key. Makes sure that an action is recorded in the event log, with
+   * the name of the key's user.
+   */
   async #answerWithKey(
     request: Received,
     response: ServerResponse,

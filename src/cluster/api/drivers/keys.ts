@@ -16,7 +16,10 @@ const KEY_MS = {
   metrics: undefined,
   traefik: undefined,
 }
-/** The most keys of each kind and role. With one limit for all, many links could push out the key of Prometheus. */
+/**
+ * The most keys for each combination of kind and role. With one common limit, many dashboard links could
+ * push out the key of Prometheus.
+ */
 const KEYS_MAX = 100
 
 /** A key in the file. Only the key of a program never expires. */
@@ -34,7 +37,10 @@ const StoredKeys = z
   .array(z.unknown())
   .transform(entries => entries.flatMap(entry => StoredKey.safeParse(entry).data ?? []))
 
-/** The keys of this host, and the codes of its links. Only their hashes are kept. */
+/**
+ * Stores the API keys of this host, and the one-time codes of its dashboard links. Only their hashes are
+ * kept.
+ */
 export class Keys {
   readonly #file: StateFile<readonly StoredKey[]>
   readonly #clock: Clock
@@ -48,12 +54,14 @@ export class Keys {
     this.#log = log
   }
 
-  /** False after a failed write. Then new keys end with this agent. */
+  /**
+   * True if the file has the current keys. After a failed write, new keys are lost when this agent ends.
+   */
   get isSaved(): boolean {
     return this.#keys === this.#inFile
   }
 
-  /** Reads the keys of earlier agents. Never throws: a damaged file has no keys. */
+  /** Loads the saved keys. Never throws: a damaged file is treated as empty. */
   async load(): Promise<void> {
     try {
       this.#keys = (await this.#file.read()) ?? []
@@ -64,7 +72,10 @@ export class Keys {
     this.#inFile = this.#keys
   }
 
-  /** Makes the code for a link. For a program, makes the key itself. */
+  /**
+   * Creates the one-time code for a dashboard link. For the roles `metrics` and `traefik`, creates a key
+   * directly.
+   */
   add(role: Role, user: string): Promise<KeyWithSecret> {
     return this.#add(isProgramRole(role) ? 'key' : 'code', role, user)
   }
@@ -95,7 +106,10 @@ export class Keys {
     return revoked
   }
 
-  /** Finds the key of a secret. It compares hashes, so the duration of the search tells nothing about a secret. */
+  /**
+   * Finds the key or code that matches a secret. Compares hashes, so the timing reveals nothing about
+   * stored secrets.
+   */
   #find(kind: KeyReport['kind'], secret: string): StoredKey | undefined {
     const hash = hashOf(secret)
     return this.#valid(this.#keys).find(key => key.hash === hash && key.kind === kind)

@@ -1,7 +1,7 @@
 /**
- * HTTPS between the agents of a ring. TLS 1.3 with a pre-shared key needs no certificates: the key
- * is derived from the ring key, so only agents with the ring key can ask or answer. For what only
- * balancers may know, it is derived from the balancer key.
+ * HTTPS between the agents of a ring. TLS 1.3 with a pre-shared key needs no certificates: the key is
+ * derived from the ring key, so only agents with the ring key can ask or answer. Requests that only
+ * balancers may send use a key that is derived from the balancer key.
  */
 import { hkdfSync } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
@@ -32,9 +32,12 @@ export interface RingKeys {
 }
 
 interface PeerApiDeps extends ApiDeps {
-  /** The only key that gets certificates, or opens a stream. */
+  /** The balancer key. Only a client with this key may fetch certificates or open a stream. */
   readonly balancerKey?: Uint8Array | undefined
-  /** Answers `openPeerStream`. Returns the new owner of the stream, or undefined to refuse it. */
+  /**
+   * Handles another agent's `openPeerStream`. Returns the function that takes over the stream, or
+   * undefined to refuse the stream.
+   */
   readonly acceptStream?: (path: string) => ((stream: Duplex) => void) | undefined
 }
 
@@ -46,7 +49,10 @@ const HANDSHAKE_MS_MAX = 5_000
 export const ASK_TIMEOUT_MS = 9_000
 /** The default of a route's `answerBytesMax`. */
 const ANSWER_BYTES_MAX = 16 * 1024
-/** The time after which the client closes an idle connection. It must be first, and Node's server closes after 5 s. */
+/**
+ * The time after which the client closes an idle connection. The client must close before the server
+ * does, and Node's server closes after 5 s.
+ */
 const IDLE_MS_MAX = 4_000
 
 /**
@@ -60,7 +66,10 @@ export async function startPeerApi(
   isMember: (ip: string) => boolean = () => false,
 ): Promise<AsyncDisposable> {
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
-  /** The identity of each connection's key. A client can offer several, and the handshake proves the last one that was asked for. */
+  /**
+   * Maps each connection to the identity of its pre-shared key. A client can offer several identities.
+   * The handshake proves only the last one that `pskCallback` was called with.
+   */
   const identities = new WeakMap<object, string>()
   const isBalancer = (socket: object) =>
     balancerSecret !== undefined && identities.get(socket) === balancerSecret.identity
@@ -150,7 +159,8 @@ export class PeerClient implements Disposable {
 }
 
 /**
- * Sends one request without an agent of its own, as `muster init` does. The caller must check the answer.
+ * Sends one request to an agent from a process that is no agent, such as `muster init`. The caller must
+ * check the answer.
  * @throws the errors of `PeerClient.send`
  */
 export async function askPeer(
@@ -203,7 +213,10 @@ function clientOptions({ ip, port }: Address, key: Uint8Array) {
   }
 }
 
-/** Adds the address to the user, for the history. Another agent can claim any user, but not any address. */
+/**
+ * Appends the sender's IP address to the parameter `user`, for the event log. Another agent can fake the
+ * user name, but not its address.
+ */
 function withSender(request: Received, ip: string): Received {
   const query = new URLSearchParams(request.query)
   const user = (query.get('user') || 'operator').replaceAll(/\p{C}/gu, '').slice(0, USER_CHARACTERS_MAX)

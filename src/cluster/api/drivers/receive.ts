@@ -5,7 +5,10 @@ import type { Received } from '../respond.ts'
 /** The maximum size of a request's body. With all 512 connections of a server, the bodies take 32 MiB. */
 const BODY_BYTES_MAX = 64 * 1024
 
-/** Reads the first line of a request. Node throws away a body that nobody reads, once the answer is sent. */
+/**
+ * Parses the method, path and query of a request. The body is read only on demand. Node discards an
+ * unread body once the answer is sent.
+ */
 export function receive(request: IncomingMessage): Received {
   const [path = '', search] = (request.url ?? '').split('?', 2)
   const query = new URLSearchParams(search)

@@ -15,7 +15,10 @@ interface ApiConfig {
   readonly socketPath: string
 }
 
-/** The things that each of the three servers needs. */
+/**
+ * The dependencies of the three API servers: for the unix socket, for callers with keys, and for other
+ * agents.
+ */
 export interface ApiDeps {
   readonly log: Log
   /** Returns undefined while the agent starts. */
@@ -55,7 +58,10 @@ export async function startApi(
   return scope.move() // an error before this line closes the server
 }
 
-/** Makes a server answer requests. @returns closes the server and all its connections */
+/**
+ * Makes a server pass each request to `answer`.
+ * @returns a disposable that closes the server and all its connections
+ */
 export function handleRequests(
   server: Server,
   log: Log,

@@ -8,11 +8,17 @@ type Events = Watch<{ readonly event: string; readonly data: unknown }>
 
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
-/** A reader with more unsent data, beside its largest event, is cut off. A `report` for 5,000 servers has over 1 MB. */
+/**
+ * The most unsent data for one client. A slower client is disconnected. The size of the stream's largest
+ * event is added to this limit, because a `report` for 5,000 servers has over 1 MB.
+ */
 const UNSENT_BYTES_MAX = 1024 * 1024
-/** Time for the last events when the agent ends. */
+/** How long the streams may take to send their last events when the agent ends. */
 const END_MS_MAX = 500
-/** A frozen HAProxy delays the events. The page waits only 3 s, so the stream sends a comment after this time. */
+/**
+ * After this many seconds without an event, the stream sends a comment as a keep-alive. A frozen HAProxy
+ * delays the events, and the dashboard waits only 3 s.
+ */
 const QUIET_SECONDS_MAX = 2
 const HEADERS = {
   'content-type': 'text/event-stream',
@@ -23,7 +29,10 @@ const HEADERS = {
 /** Sends server-sent events, and owns the open streams. */
 export class Streams implements AsyncDisposable {
   readonly #open = new Set<ServerResponse>()
-  /** True after `bye`. An open stream would keep HAProxy from stopping. */
+  /**
+   * True after the event `bye`. New streams are then refused, because an open stream would keep HAProxy
+   * from stopping.
+   */
   #isEnding = false
 
   /**

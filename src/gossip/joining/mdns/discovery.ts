@@ -19,7 +19,10 @@ export interface Multicast {
 
 /** The interval between two queries, as in Serf. */
 const QUERY_INTERVAL_MS = 60_000
-/** The pause between the last found address and the joins, as in Serf. */
+/**
+ * How long to wait for more responses after an address was found, before the joins start. Serf waits as
+ * long.
+ */
 const COLLECT_MS = 100
 /**
  * A node that is alone sends a query after 1, 2, 4 and 8 seconds, then every 15 seconds. RFC
@@ -66,8 +69,8 @@ export class MdnsDiscovery {
   }
 
   /**
-   * @returns the response to a query. Undefined if the query is for another cluster, and while
-   * this node leaves
+   * Handles an mDNS query of another host.
+   * @returns the response. Undefined if the query is for another cluster, or if this node is leaving
    */
   handleQuery(packet: Uint8Array): Uint8Array | undefined {
     return this.#serf.canJoin() ? encodeResponse(packet, this.#self) : undefined
@@ -117,7 +120,7 @@ export class MdnsDiscovery {
     }
   }
 
-  /** Ends early if `signal` is aborted or `endsEarly` returns true. */
+  /** Waits for `waitMs`. Ends early if `signal` is aborted or `endsEarly` returns true. */
   async #wait(waitMs: number, signal: AbortSignal, endsEarly = () => false): Promise<void> {
     const { clock } = this.#deps
     const endMs = clock.nowMs() + waitMs
@@ -158,7 +161,8 @@ export class MdnsDiscovery {
   }
 
   /**
-   * Logs the first failure of each address as a warning, and the next ones for debugging only.
+   * Logs the first failed join of each address as a warning. Later failures are logged at the debug
+   * level.
    */
   #logFailedJoin(address: string, failure: unknown): void {
     if (this.#isStopped || !this.#serf.canJoin()) return // a leaving node cannot join

@@ -24,7 +24,7 @@ const PACKET_BYTES_MAX = 1500
 const ADDRESSES_MAX = 32
 /** How long a response may be cached: the maximum of RFC 6762, section 6.7. */
 const TTL_S = 10
-/** A flag that a response must have. */
+/** The DNS flag "authoritative answer", which an mDNS response must have. */
 const AUTHORITATIVE = 1 << 10
 
 /**

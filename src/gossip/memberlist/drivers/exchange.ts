@@ -61,12 +61,15 @@ export async function exchange(
   })
 }
 
-/** Longer than a lost SYN takes (1 s), and short enough for a person who waits. */
+/**
+ * The time limit for `askForMembers`. It allows for one lost SYN (1 s), and is short enough for a
+ * person who waits.
+ */
 const ASK_MS_MAX = 3_000
 
 /**
  * Asks a member for the list of all members, without joining.
- * @returns undefined if the keys differ: another key, or only one side has one
+ * @returns undefined if the two nodes have different keys, or if only one of them has a key
  * @throws ExchangeError if there is no answer
  */
 export async function askForMembers(

@@ -20,19 +20,22 @@ export interface MemberlistConfig {
   /** At most 512 bytes. */
   readonly meta: Uint8Array
   /**
-   * The minimum, maximum and current version of memberlist's protocol, then of Serf's, such as
-   * 1, 5, 2, 2, 5, 5.
+   * Six protocol versions: the minimum, maximum and current version of memberlist, then the same three
+   * of Serf. For example: 1, 5, 2, 2, 5, 5.
    */
   readonly versions: Versions
   readonly keyring?: Keyring | undefined
-  /** Default true, as in Serf. Members with different values understand each other. */
+  /**
+   * Whether to compress messages. Default true, as in Serf. Members with different values still
+   * understand each other.
+   */
   readonly compress?: boolean | undefined
   readonly overrides?: Partial<Timing> | undefined
 }
 
 /**
- * Serf, the layer above memberlist. Its functions are called in the order of the events, and
- * must not throw.
+ * The callbacks of Serf, which is the layer above memberlist. They are called in the order of the
+ * events, and must not throw.
  */
 export interface MemberlistDelegate extends Delegate {
   /** @param usesRetiredKey true if only a retired key could decrypt the message */

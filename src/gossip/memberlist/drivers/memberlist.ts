@@ -32,18 +32,23 @@ import { type StreamResponse, StreamServer } from './stream-server.ts'
 /** Serf's default for `broadcast_timeout`. */
 const BROADCAST_TIMEOUT_MS = 5000
 /**
- * If this process was suspended, its next tick is late. The tick then waits 50 ms more, so
- * that packets in the socket are read first.
+ * A tick that is over 250 ms late is delayed by another 50 ms. The process was probably suspended, and
+ * the packets that wait in the socket must be read first.
  */
 const LATE_TICKS = { lateAfterMs: 250, delayMs: 50 }
 const PING_TIMEOUT_MS = 2_000
-/** A ping's number has 32 bits. Go reads it as unsigned. */
+/**
+ * The number of possible sequence numbers of a ping. Go reads the number as an unsigned 32-bit integer.
+ */
 const PING_NUMBERS = 2 ** 32
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
   'in muster.yaml, or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
 
-/** `refused`: the address is in use, but its port is closed, or a program with another key answers. */
+/**
+ * The result of a ping over TCP. `refused` means that a host is at the address, but the port is closed,
+ * or the program there uses another key.
+ */
 export type PingResult = 'answered' | 'refused' | 'silent'
 
 /** Starts a node, which is alone at first. @throws StartError */
@@ -76,7 +81,7 @@ export class Memberlist implements AsyncDisposable {
   readonly #streamConfig: StreamConfig
   readonly #swim: Swim
   readonly #stopping = new AbortController()
-  /** Functions that end the waits of `updateMeta`. The keys are the numbers of the updates. */
+  /** Maps the number of each pending `updateMeta` call to the function that resolves its wait. */
   readonly #updateWaiters = new Map<number, () => void>()
   readonly #leaveWaiters = new Set<() => void>()
   readonly #unknownKeySenders = new UnknownKeySenders()
@@ -131,8 +136,9 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Returns the addresses that sent packets with an unknown key in the last ten minutes.
-   * `isUntrusted`: this node has not asked the address, and no member there is in trouble.
+   * Returns the addresses that sent packets with an unknown key in the last ten minutes. `isUntrusted`
+   * is true if the sender may be a stranger: this node has not contacted the address itself, and no
+   * suspect or dead member has this address.
    */
   unknownKeySenders(): {
     readonly ip: string
@@ -251,8 +257,8 @@ export class Memberlist implements AsyncDisposable {
   }
 
   /**
-   * Pings the node with this name over TCP, and waits up to 2 s. The ping's number is random, so
-   * that a recorded ack does not fit. Never throws.
+   * Pings the node with this name over TCP, and waits up to 2 s. The ping's sequence number is random,
+   * so that a replayed ack does not match. Never throws.
    */
   async ping(node: string, address: Address): Promise<PingResult> {
     const seqNo = this.#deps.random.below(PING_NUMBERS)
@@ -288,7 +294,10 @@ export class Memberlist implements AsyncDisposable {
     if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
   }
 
-  /** @returns the reason if the list was refused */
+  /**
+   * Merges a peer's member list and Serf state.
+   * @returns the reason if the list was refused
+   */
   #merge(list: PushPull, join: boolean): string | undefined {
     if (this.#stopping.signal.aborted) return 'stopped'
     const { effects, refused } = this.#swim.merge(list, this.#deps.clock.nowMs())

@@ -27,7 +27,10 @@ export class PacketSocket {
     socket.on('error', failure => config.handleSendError(failure, undefined))
   }
 
-  /** @param key used instead of the primary key */
+  /**
+   * Sends messages over UDP.
+   * @param key encrypts the packet instead of the primary key
+   */
   send({ to, parts, crc, node }: OutgoingPacket, key?: Uint8Array): void {
     if (this.#isStopped) return
     const { handleSendError } = this.#config
@@ -42,7 +45,7 @@ export class PacketSocket {
     }
   }
 
-  /** The caller must then close the socket. */
+  /** Makes `send` drop all further packets. The caller must then close the socket. */
   stopSending(): void {
     this.#isStopped = true
   }

@@ -11,7 +11,10 @@ export interface GossipSockets {
   readonly port: number
 }
 
-/** The system's default is too small for the packets that arrive after a network partition. */
+/**
+ * The size of the UDP receive buffer. The system's default is too small for the burst of packets after
+ * a network partition.
+ */
 const RECEIVE_BUFFER_BYTES = 2 << 20
 /** Maximum number of open TCP connections. Node.js closes further ones at once. */
 const STREAMS_MAX = 512

@@ -71,7 +71,10 @@ export class StreamServer {
     })
   }
 
-  /** Above the limit, closes the connection with the most bytes. So a flood does not stop a small message. */
+  /**
+   * Counts received bytes. If all connections together exceed `PENDING_BYTES_MAX`, closes the
+   * connection that has sent the most. So a flood does not block small messages.
+   */
   #count(socket: Socket, bytes: number): void {
     this.#sockets.set(socket, (this.#sockets.get(socket) ?? 0) + bytes)
     this.#pendingBytes += bytes
@@ -100,7 +103,9 @@ export class StreamServer {
   }
 
   /**
-   * @param retiredKey the key of the message, if it is a retired one. The answer uses it too
+   * Handles a message, sends the answer if there is one, and closes the connection.
+   * @param retiredKey set if the message was encrypted with this retired key. The answer then uses the
+   *   same key
    */
   #respond(socket: Socket, message: StreamMessage, retiredKey: Uint8Array | undefined): void {
     const { answer, afterAnswer } = this.#config.handleMessage(message, retiredKey !== undefined)

@@ -63,7 +63,10 @@ export function decryptPayload(
   throw new UndecryptableError('No installed keys could decrypt the message')
 }
 
-/** Returns undefined if the tag is wrong: the key is another one, or bytes were changed. */
+/**
+ * Decrypts with one key. Returns undefined if the authentication tag is wrong: the key does not match,
+ * or bytes were changed.
+ */
 function decryptWith(key: Uint8Array, payload: Uint8Array, aad: Uint8Array): Uint8Array | undefined {
   const decipher = createDecipheriv(cipherName(key), key, payload.subarray(1, 1 + NONCE_BYTES))
   decipher.setAAD(aad)
@@ -81,7 +84,10 @@ function cipherName(key: Uint8Array) {
   return `aes-${key.length * 8}-gcm` as 'aes-128-gcm' | 'aes-192-gcm' | 'aes-256-gcm'
 }
 
-/** The last byte is the number of padding bytes. Their values are not checked. */
+/**
+ * Removes the padding of version 0. The last byte is the number of padding bytes. Their values are not
+ * checked.
+ */
 function removePadding(plaintext: Uint8Array): Uint8Array {
   const padding = plaintext[plaintext.length - 1] ?? 0
   if (padding > plaintext.length)

@@ -29,9 +29,9 @@ export class Keyring {
   }
 
   /**
-   * Removed keys that can still decrypt, oldest first. They are not in `keys`. A member that
-   * was down during a key rotation only has such a key, and gets the new keys encrypted with
-   * it.
+   * The removed keys that can still decrypt, oldest first. They are not in `keys`. A member that was
+   * down during a key rotation has only a retired key. That member is sent the new keys, encrypted with
+   * the retired key.
    */
   get retired(): readonly Uint8Array[] {
     return this.#retired
@@ -75,7 +75,10 @@ export class Keyring {
 }
 
 const KEY_LENGTHS = [16, 24, 32]
-/** Limits the work: all retired keys are tried for a message that no other key can decrypt. */
+/**
+ * The maximum number of retired keys. It limits the work, because all of them are tried if no other key
+ * decrypts a message.
+ */
 const RETIRED_MAX = 8
 
 function isSameKey(a: Uint8Array, b: Uint8Array): boolean {

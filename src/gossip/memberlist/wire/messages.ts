@@ -35,12 +35,15 @@ export const MessageType = {
 } as const
 
 /**
- * The minimum, maximum and current version of memberlist's protocol, then the same three of
- * the delegate's.
+ * Six protocol versions: the minimum, maximum and current version of memberlist, then the same three of
+ * the delegate (Serf).
  */
 export type Versions = readonly [number, number, number, number, number, number]
 
-/** Undefined unless there are six bytes, because forwarding fewer would crash old peers. */
+/**
+ * The wire type of `Versions`. A field without exactly six bytes decodes to undefined, because
+ * forwarding a shorter field would crash old peers.
+ */
 const versions: wire.WireType<Versions | undefined> = {
   encode(value) {
     if (value === undefined) throw new CodecError('the member has no protocol versions')
@@ -60,7 +63,7 @@ const source = {
 } as const
 /** An IP address as 4 or 16 bytes. Peers compare the bytes, so forward them unchanged. */
 const address = ['Addr', bytes] as const
-/** 0 means the same port as the receiver's own. */
+/** A member's port. 0 means that the member uses the same port as the receiver of the message. */
 const port = ['Port', u16] as const
 const incarnation = ['Incarnation', u32] as const
 const meta = ['Meta', emptyAsNil(bytes)] as const
@@ -70,7 +73,10 @@ const suspectOrDead = record({ incarnation, node: ['Node', text], from: ['From',
 const RECORDS = {
   /** `node`: the name of the node that must answer. If it is empty, any node answers. */
   ping: record({ seqNo: ['SeqNo', u32], node: ['Node', text], ...source }),
-  /** `target`: the address to ping. `nack`: true to get a nack if it does not ack. */
+  /**
+   * `target` is the address to ping. If `nack` is true, the sender wants a nack when the target does
+   * not ack.
+   */
   indirectPing: record({
     seqNo: ['SeqNo', u32],
     target: ['Target', bytes],
@@ -162,7 +168,10 @@ export function encodeMessage(message: PacketMessage | StreamMessage): Uint8Arra
   return concat([encodeMsgpack(header, 'old', MessageType.pushPull), ...entries, userState])
 }
 
-/** Encodes a message for TCP. There, the body of a user message follows its length. */
+/**
+ * Encodes a message for TCP. Unlike in a UDP packet, a user message has a length header before its
+ * body.
+ */
 export function encodeStreamMessage(message: StreamMessage): Uint8Array {
   if (message.type !== 'user') return encodeMessage(message)
   const header = userHeader.encode({ bytes: message.body.length })
@@ -185,7 +194,10 @@ export function decodeMessage(part: Uint8Array): PacketMessage {
 
 /** memberlist's limit for the delegate's state and for user messages. */
 const USER_BYTES_MAX = 20 << 20
-/** Limits the memory for a push/pull: an empty entry has 1 byte, but its object has 200. */
+/**
+ * The maximum number of entries in a push/pull. It limits memory: an empty entry takes 1 byte on the
+ * wire, but 200 bytes as an object.
+ */
 const NODES_MAX = 1 << 16
 
 /**
@@ -193,7 +205,7 @@ const NODES_MAX = 1 << 16
  * once, even if the message arrives in many chunks.
  */
 export class StreamMessageDecoder {
-  /** A push/pull is already decoded up to this position. */
+  /** The number of bytes of a push/pull that are already decoded. */
   #position = 1
   #header: wire.TypeOf<typeof pushPullHeader> | undefined
   readonly #nodes: PushPullNode[] = []
@@ -239,7 +251,11 @@ export function compress(message: Uint8Array): Uint8Array {
   return encodeMsgpack(fields, 'old', MessageType.compress)
 }
 
-/** @throws CodecError if it is invalid or too long; NeedMoreError if bytes are missing */
+/**
+ * Returns the content of a `compress` message.
+ * @throws CodecError if the content is invalid or longer than `bytesMax`; NeedMoreError if bytes are
+ *   missing
+ */
 export function decompress(message: Uint8Array, bytesMax: number): Uint8Array {
   const { algorithm, content } = compressed.decode(decodeMsgpack(message, 1).value)
   if (algorithm !== LZW) throw new CodecError(`Cannot decompress unknown algorithm ${algorithm}`)

@@ -7,7 +7,7 @@ import { compress, decompress, MessageType } from './messages.ts'
 
 /** Maximum size of a packet, which fits an Ethernet frame (memberlist's UDPBufferSize). */
 export const PACKET_BYTES_MAX = 1400
-/** A compound is a message that contains other messages. */
+/** The size of the header of a compound, which is a message that contains other messages. */
 export const COMPOUND_HEADER_BYTES = 2
 /** Size of a message's length field in a compound. */
 export const COMPOUND_PART_BYTES = 2
@@ -21,9 +21,9 @@ export class PacketRefusedError extends MusterError {
 
 export interface SealOptions {
   readonly compress: boolean
-  /** Without keys, messages are not encrypted. */
+  /** The encryption keys. Without keys, messages are not encrypted. */
   readonly keyring?: Keyring | undefined
-  /** Used instead of the primary key. */
+  /** A key that encrypts instead of the keyring's primary key. */
   readonly key?: Uint8Array | undefined
   readonly random: Random
 }
@@ -76,7 +76,10 @@ interface UnpackState {
   decompressedLeft: number
 }
 
-/** A message that is too long for a compound gets its own packet. */
+/**
+ * Splits messages into groups, one group for each packet. A message that is too long for a compound
+ * gets its own packet.
+ */
 function groupParts(parts: readonly Uint8Array[]): Uint8Array[][] {
   const groups: Uint8Array[][] = []
   const isLong = (part: Uint8Array | undefined) => part !== undefined && part.length > 0xffff
@@ -128,7 +131,10 @@ function decrypt(packet: Uint8Array, { keyring, onRetired }: OpenOptions): Uint8
   }
 }
 
-/** Only the outer layer of the decrypted packet can have a checksum. */
+/**
+ * Verifies and removes the checksum, if there is one. Only the outer layer of the decrypted packet can
+ * have a checksum.
+ */
 function removeCrc(payload: Uint8Array): Uint8Array {
   if (payload[0] !== MessageType.crc || payload.length < 5) return payload
   const expected = new DataView(payload.buffer, payload.byteOffset).getUint32(1)

@@ -22,7 +22,8 @@ const ENCRYPTED_BYTES_MAX = 20 << 20
 const MESSAGE_BYTES_MAX = 40 << 20
 
 /**
- * Thrown if a message is refused. If the peer opened the connection, it is told the reason.
+ * Thrown if a message over TCP is refused. If the peer has opened the connection, the reason is sent to
+ * the peer.
  */
 export class StreamRefusedError extends PacketRefusedError {
   override readonly code = 'MEMBERLIST_STREAM_REFUSED'

@@ -14,7 +14,10 @@ import {
 const ERROR_SHARE = 0.25
 /** How much a new measurement changes the position. Vivaldi calls it c_c. */
 const POSITION_SHARE = 0.25
-/** The adjustment is half the mean of this many differences: measured minus estimated time. */
+/**
+ * The number of samples for a coordinate's `adjustment`. Each sample is the measured minus the
+ * estimated round trip time. The adjustment is half of their mean.
+ */
 const ADJUSTMENT_WINDOW = 20
 /** The round trip time of a member is the median of this many measurements. */
 const MEDIAN_WINDOW = 3

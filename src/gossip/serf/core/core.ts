@@ -14,7 +14,10 @@ import { Queries, type QueriesConfig } from './queries.ts'
 import { UserEvents } from './user-events.ts'
 
 export interface SerfCoreConfig extends QueriesConfig {
-  /** For 250 members (3 digits), gossip sends each message 3 × `retransmitMult` times. */
+  /**
+   * The factor for how often gossip sends each message. With 250 members (3 digits), it is sent 3 ×
+   * `retransmitMult` times.
+   */
   readonly retransmitMult: number
   readonly reconnectIntervalMs: number
   readonly reconnectTimeoutMs: number
@@ -24,7 +27,7 @@ export interface SerfCoreConfig extends QueriesConfig {
   /** If two nodes have the same name, the members vote on which one keeps it. Default true. */
   readonly resolveConflicts?: boolean
   /**
-   * The clocks of a snapshot. Events and queries up to these times are not delivered again.
+   * The Lamport times from the snapshot. Events and queries up to these times are not delivered again.
    */
   readonly restored?: { readonly clock: LTime; readonly eventClock: LTime; readonly queryClock: LTime }
 }
@@ -103,7 +106,10 @@ export class SerfCore {
     }
   }
 
-  /** Undefined if the member was never pinged. */
+  /**
+   * Returns the network coordinate of a member or of this node. Undefined if the member was never
+   * pinged.
+   */
   coordinate(name: string): Coordinate | undefined {
     return name === this.#config.name ? this.#coordinates.own : this.#coordinates.get(name)
   }
@@ -132,8 +138,9 @@ export class SerfCore {
   }
 
   /**
-   * @param hasRetiredKey the message was encrypted with a retired key. Then key queries and
-   *   relays are ignored: an attacker could replay old messages to install the key again
+   * Handles a Serf message from another node.
+   * @param hasRetiredKey true if the message was encrypted with a retired key. Then key queries and
+   *   relays are ignored, because an attacker could replay old messages to install the key again
    */
   receive(body: Uint8Array, nowMs: number, hasRetiredKey = false): SerfEffect[] {
     if (body.length === 0) return []
@@ -316,8 +323,8 @@ export class SerfCore {
   }
 
   /**
-   * Sends a leave message to the leaving member itself, which refutes the message if it is
-   * outdated. Serf does not do this, so there, a member can be marked as leaving for ever.
+   * Sends a leave message to the member that it is about. If the message is outdated, the member
+   * refutes it. Serf lacks this step, so in Serf a member can stay marked as leaving for ever.
    */
   #verifyLeave(node: string): SerfEffect[] {
     const member = this.#members.get(node)
@@ -342,9 +349,9 @@ export class SerfCore {
   }
 
   /**
-   * Tells whether a leave message is about this node, although this node stays. Serf does not
-   * refute a leave if its Lamport time equals that of the node's join. Others can then show
-   * the node as `leaving`.
+   * True if a leave message is about this node, but this node is not leaving. Unlike Serf, Muster also
+   * refutes a leave whose Lamport time equals the time of the node's join. Otherwise, other members
+   * could show the node as `leaving`.
    */
   #mustRefuteLeave(node: string, ltime: LTime): boolean {
     const self = this.#members.get(this.#config.name)

@@ -3,8 +3,9 @@ import { backoffMs } from '../../../base/tools/index.ts'
 /** Each failure adds 1 to a member's penalty. The penalty halves in this time. */
 const HALF_LIFE_MS = 60_000
 /**
- * With this penalty or more, a member still counts as failed after its return. Three failures
- * are not enough, because the penalty falls between them. Four within about a minute are.
+ * The penalty from which a member that returns is held: it keeps the status `failed` for a while. Three
+ * failures do not reach this value, because the penalty decays between them. Four failures within about
+ * a minute reach it.
  */
 const HOLD_PENALTY_MIN = 3
 const HOLD = { minMs: 5_000, maxMs: 120_000 }

@@ -6,7 +6,10 @@ interface BufferedIntent {
   readonly atMs: number
 }
 
-/** Limits the memory, since a peer can invent names. The oldest intent is deleted first. */
+/**
+ * The maximum number of stored intents. It limits memory, since a peer can invent names. The oldest
+ * intent is deleted first.
+ */
 const INTENTS_MAX = 8192
 
 /** Keeps join and leave messages about members that memberlist has not reported yet. */

@@ -41,7 +41,8 @@ export class LinearRegex {
 }
 
 /**
- * An expression with a larger estimate is refused: compiling it could take most of a second.
+ * The limit for the result of `estimateSize`. A larger expression is refused, because compiling it
+ * could take most of a second.
  */
 const ESTIMATED_SIZE_MAX = 4 * PROGRAM_SIZE_MAX
 /** A character class, an escaped character, a repetition `{n,m}` or a single character. */

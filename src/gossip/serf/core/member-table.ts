@@ -25,7 +25,10 @@ export interface IntentOutcome {
   readonly isAccepted: boolean
 }
 
-/** All members. memberlist reports who is reachable, and intents report who leaves. */
+/**
+ * The table of all Serf members. memberlist reports which members are reachable. Intents (join and
+ * leave messages) report which members leave on purpose.
+ */
 export class MemberTable {
   readonly #self: string
   readonly #timing: TableTiming
@@ -37,7 +40,10 @@ export class MemberTable {
   /** When to prune leaving members, by name. */
   readonly #pruneAtMs = new Map<string, number>()
   readonly #damper = new FlapDamper()
-  /** A flapping member that has returned is held: it counts as failed until this time. */
+  /**
+   * Maps each held member to the end of its hold. A held member is flapping: it has returned, but keeps
+   * the status `failed`.
+   */
   readonly #heldUntilMs = new Map<string, number>()
 
   constructor(self: string, timing: TableTiming, onRemove: (name: string) => void) {
@@ -137,14 +143,14 @@ export class MemberTable {
     return effects
   }
 
-  /** Infinity if nothing is due. */
+  /** Returns when `tick` must be called next. Infinity if nothing is due. */
   nextTickMs(): number {
     return Math.min(...this.#pruneAtMs.values(), ...this.#heldUntilMs.values())
   }
 
   /**
-   * Picks a random failed member to join again. Often picks none, so that all reachable
-   * members together make about one attempt for each failed member.
+   * Picks a random failed member to join again. Often picks no member, so that the whole cluster makes
+   * only about one attempt for each failed member.
    */
   rejoinFailedMember(random: Random): SerfEffect[] {
     const failed = this.#unreachable()
@@ -156,9 +162,9 @@ export class MemberTable {
   }
 
   /**
-   * Picks a failed member to ping. With `rejoinFailedMember` alone, as in Serf, it takes 12 to
-   * 54 s to find a balancer that has restarted without its saved state.
-   * @param counter grows by 1 with each call, so that each failed member has its turn
+   * Picks a failed member to ping. Serf has only `rejoinFailedMember`, which takes 12 to 54 s to find a
+   * balancer that has restarted without its saved state.
+   * @param counter grows by 1 with each call, so that the failed members are pinged in turn
    */
   pingFailedMember(counter: number): SerfEffect[] {
     const failed = this.#unreachable()
@@ -167,7 +173,10 @@ export class MemberTable {
     return [{ kind: 'ping-failed-member', node: member.name, to: { ip: member.ip, port: member.port } }]
   }
 
-  /** Returns the failed members without the held ones, which flap but are reachable again. */
+  /**
+   * Returns the failed members that are really unreachable. Held members are left out, because they are
+   * reachable again.
+   */
   #unreachable(): SerfMember[] {
     return [...this.#failed.values()].filter(member => member.isHeld !== true)
   }

@@ -32,7 +32,7 @@ export class NameVote {
     this.ltime = ltime
   }
 
-  /** Responses that are not votes are ignored. */
+  /** Counts one response to the query for votes. Responses that are not votes are ignored. */
   count(payload: Uint8Array, self: SerfMember | undefined): void {
     const vote = ifValid(() => decodeSerfMessage(payload))
     if (vote?.type !== 'conflictResponse' || self === undefined) return
@@ -54,8 +54,9 @@ export class NameVote {
   }
 
   /**
-   * Returns an event if this node has lost its name. A vote without a result changes nothing.
-   * In Serf, such a vote can stop the agent, so anyone can stop an agent by using its name.
+   * Returns an event if this node has lost its name. After a vote without a result, this node keeps its
+   * name. In Serf, a vote without a result can stop the agent, so anyone can stop a Serf agent by using
+   * its name.
    */
   eventIfLost(): ConflictLostEvent | undefined {
     if (this.undecidedReason !== undefined || this.#votesForUs > this.#votes / 2) return undefined

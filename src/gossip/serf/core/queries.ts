@@ -31,9 +31,9 @@ export interface QueriesConfig {
  */
 const QUERY_TIMEOUT_MULT = 16
 /**
- * If two other nodes have the same name, one of them sends a query that asks for votes. This
- * node votes after this share of the query's timeout. By then, memberlist has noticed if one
- * of the two nodes is dead, for example because its container was replaced.
+ * The share of a conflict query's timeout that this node waits before it votes. Such a query asks which
+ * of two nodes keeps their common name. During the wait, memberlist can notice that one of the two
+ * nodes is dead, for example because its container was replaced.
  */
 const VOTE_DELAY_SHARE = 0.8
 /** Maximum number of votes that wait to be sent. Further requests are ignored. */
@@ -42,7 +42,7 @@ const PLANNED_VOTES_MAX = 64
 const NAME_VOTE_MS_MIN = 5_000
 /** Minimum time between a vote without a result and the next vote on this node's name. */
 const NAME_VOTE_PAUSE_MS = 30_000
-/** Members can relay messages if they know this version of memberlist's protocol. */
+/** The lowest version of memberlist's protocol that a member must support to relay messages. */
 const RELAY_PROTOCOL_MIN = 5
 
 interface SentQuery {
@@ -50,7 +50,10 @@ interface SentQuery {
   readonly deadlineMs: number
   readonly acknowledgedBy: Set<string>
   readonly respondedBy: Set<string>
-  /** Limits the size of each set, because a peer can invent names. */
+  /**
+   * The maximum size of `acknowledgedBy` and of `respondedBy`. The limit is needed, because a peer can
+   * invent names.
+   */
   readonly answersMax: number
 }
 
@@ -90,8 +93,8 @@ export class Queries {
   }
 
   /**
-   * @throws MessageTooLargeError; SerfStateError if this node is not in its own member list
-   * yet
+   * Sends a query to the cluster, and also handles it on this node.
+   * @throws MessageTooLargeError; SerfStateError if this node is not in its own member list yet
    */
   send(params: QueryParams, nowMs: number) {
     const self = this.#members.get(this.#config.name)
@@ -116,9 +119,9 @@ export class Queries {
   }
 
   /**
-   * Encodes queries for a single node, which does not gossip them. All have the same Lamport
-   * time. If each had its own, the clock could run so far ahead that queries of other nodes
-   * count as too old.
+   * Encodes queries that are sent directly to one node, and are not gossiped further. All these queries
+   * share one Lamport time. With a new time for each query, the clock could run so far ahead that the
+   * queries of other nodes look too old.
    * @returns an empty list if this node is not in its own member list yet
    */
   encodeDirect(queries: readonly QueryParams[]): Uint8Array[] {
@@ -224,7 +227,7 @@ export class Queries {
     return effects
   }
 
-  /** Infinity if nothing is due. */
+  /** Returns when `tick` must be called next. Infinity if nothing is due. */
   nextTickMs(): number {
     const deadlinesMs = Array.from(this.#sent.values(), ({ deadlineMs }) => deadlineMs)
     return Math.min(...deadlinesMs, ...this.#plannedVotes.map(({ dueMs }) => dueMs))
@@ -299,13 +302,19 @@ export class Queries {
     return { type: 'queryResponse', ltime, id, from: this.#config.name, flags, payload }
   }
 
-  /** Tells whether this node sent the query. A rival can have the same name. */
+  /**
+   * True if this node has sent the query. Also compares the address, because another node can have the
+   * same name.
+   */
   #isOwn({ sourceNode, addr, port }: QueryMessage): boolean {
     const self = this.#members.get(this.#config.name)
     return sourceNode === self?.name && port === self.port && sameBytes(addr, self.addr)
   }
 
-  /** Sends an answer through `relayFactor` other members too, if there are that many. */
+  /**
+   * Also sends an answer through `relayFactor` other members. Does nothing if the cluster has fewer
+   * other members than that.
+   */
   #relay(query: QueryMessage, inner: Uint8Array): SerfEffect[] {
     const { addr, port, sourceNode, relayFactor } = query
     if (relayFactor === 0 || this.#members.size <= relayFactor) return []

@@ -22,7 +22,10 @@ export function encodeFilters({ nodes = [], tags = {} }: QueryFilters): Uint8Arr
   return [...nodeFilters, ...tagFilters]
 }
 
-/** Limits the CPU time for a hostile query. No real agent sends so many filters. */
+/**
+ * The maximum number of filters in a query. It limits the CPU time for a hostile query. No real agent
+ * sends so many filters.
+ */
 const FILTERS_MAX = 128
 
 /**
@@ -34,7 +37,10 @@ export function filtersMatch(filters: readonly Uint8Array[], name: string, tags:
   return filters.length <= FILTERS_MAX && filters.every(filter => matches(filter, name, tags, budget))
 }
 
-/** @param budget limits the total size of the compiled expressions, and so the CPU time */
+/**
+ * True if one filter matches the member.
+ * @param budget the remaining total size for compiled expressions. It limits the CPU time
+ */
 function matches(filter: Uint8Array, name: string, tags: Tags, budget: { size: number }): boolean {
   try {
     const { value } = decodeMsgpack(filter, 1) // the first byte is the type

@@ -6,7 +6,10 @@ import type { RecentEvents } from '../messages.ts'
 export const LTIMES_REMEMBERED = 512
 /** The largest user event that Serf allows. */
 export const USER_EVENT_BYTES_MAX = 9216
-/** Maximum number of events, and of queries, that are remembered for one Lamport time. */
+/**
+ * The maximum number of events that are remembered for one Lamport time. The same limit applies to
+ * queries.
+ */
 const PER_TIME_MAX = 256
 /** Maximum size of all remembered events, because each push/pull contains them. */
 const EVENTS_BYTES_MAX = 4 * 1024 * 1024

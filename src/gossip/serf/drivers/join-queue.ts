@@ -1,9 +1,9 @@
 import { deferred } from '../../../base/tools/index.ts'
 
 /**
- * Runs joins in parallel, because a join takes 10 s if an address does not answer. All running
- * joins share the flag `ignoresOldEvents` of `SerfCore`. A join that needs the other value
- * waits until they have ended.
+ * Lets joins run in parallel, because a join takes 10 s if an address does not answer. All running
+ * joins share the flag `ignoresOldEvents` of `SerfCore`. So a join that needs a different value of this
+ * flag waits until the running joins have ended.
  */
 export class JoinQueue {
   readonly #running = new Set<Promise<void>>()

@@ -27,7 +27,7 @@ export const SERF_DEFAULTS = {
   queryResponseBytesMax: 1024,
   /** If two nodes have the same name, the members vote, and the loser stops gossiping. */
   resolveConflicts: true,
-  /** For this time, members that were offline can still rejoin with a removed key. */
+  /** How long a removed key stays valid, so that members that were offline can still rejoin with it. */
   keyGraceMs: 0,
 }
 

@@ -37,7 +37,10 @@ import type { CompleteSerfConfig } from './serf-config.ts'
 import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
 import { KeyRepair } from '../keys/drivers/key-repair.ts'
 
-/** A public address gets packets of many scanners. */
+/**
+ * The maximum number of `untrusted-packets` alerts. A public address receives packets from many
+ * scanners.
+ */
 const UNTRUSTED_SHOWN_MAX = 3
 
 /** `alerts` lists a name conflict for this long after memberlist last reported it. */
@@ -61,21 +64,24 @@ export class Serf implements GossipBackend {
     query: params => this.query(params),
     memberCount: () => this.memberlist.aliveCount(),
   })
-  /** Key queries are answered one by one, since each can write the keyring file. */
+  /**
+   * The last queued answer to a key query. Key queries are answered one by one, since each can write
+   * the keyring file.
+   */
   #lastKeyAnswer: Promise<void> = Promise.resolve()
   readonly #stopping = new AbortController()
   #memberlist: Memberlist | undefined
   #tags: Tags
   readonly #tickTimer: TickTimer
-  /** When no join runs any more, the core stops ignoring old user events. */
+  /** The running joins. When the last one ends, the core stops ignoring old user events. */
   readonly #joins = new JoinQueue(() => (this.#core.ignoresOldEvents = false))
   #stopped: Promise<void> | undefined
   /**
-   * The names that two nodes use. The latest conflict is last. `rival` is the address of the
-   * node that is not in the member list.
+   * The name conflicts, by the name that two nodes use. The latest conflict is last. `rival` is the
+   * address of the node that is not in the member list.
    */
   readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
-  /** The names whose two addresses are being pinged. */
+  /** The names with a possible conflict, while `#confirmConflict` pings both addresses. */
   readonly #unconfirmedConflicts = new Set<string>()
 
   /** @param retiredKeys undefined without encryption, or if removed keys have no grace time */
@@ -193,8 +199,8 @@ export class Serf implements GossipBackend {
   }
 
   /**
-   * Records a conflict only if both addresses answer to the name. A host that has moved is also
-   * announced with two addresses for a while, but one of them is silent.
+   * Pings both addresses that claim a name, and records a conflict only if both answer. A host that has
+   * moved also appears with two addresses for a while, but its old address does not answer.
    */
   async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
     const [memberlist, unconfirmed] = [this.#memberlist, this.#unconfirmedConflicts]
@@ -229,6 +235,7 @@ export class Serf implements GossipBackend {
   }
 
   /**
+   * Joins the cluster through these addresses.
    * @param addresses `host`, `host:port` or `name/host:port`
    * @throws SerfStateError after a leave
    */
@@ -237,8 +244,8 @@ export class Serf implements GossipBackend {
   }
 
   /**
-   * This node still answers probes until `stop`. If a broadcast times out, the leave
-   * continues, as in Serf 0.9.7.
+   * Leaves the cluster gracefully. This node still answers probes until `stop`. If a broadcast times
+   * out, the leave continues, as in Serf 0.9.7.
    * @throws SerfStateError while another leave runs or after `stop`
    */
   async leave({ directTo = [] }: DirectOptions = {}): Promise<void> {
@@ -263,7 +270,10 @@ export class Serf implements GossipBackend {
     if (this.state() === 'leaving') this.#core.state = 'left'
   }
 
-  /** If the member is alive, it refutes the leave and stays. @throws BroadcastTimeoutError */
+  /**
+   * Gossips that a member has left. If the member is alive, it refutes the leave and stays.
+   * @throws BroadcastTimeoutError
+   */
   async forceLeave(name: string, prune = false): Promise<void> {
     await this.#broadcastLeave(name, { prune, directTo: [] })
   }
@@ -320,7 +330,10 @@ export class Serf implements GossipBackend {
     await this.#snapshotFile?.close()
   }
 
-  /** Also called after a lost vote on this node's name. The snapshot file then stays open. */
+  /**
+   * Stops gossip, but leaves the snapshot file open. It runs for `stop`, and after this node has lost
+   * the vote on its name.
+   */
   async #stopGossip(): Promise<void> {
     this.#core.state = 'shutdown'
     this.#stopping.abort()

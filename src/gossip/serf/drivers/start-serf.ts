@@ -49,7 +49,10 @@ export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortS
   return serf
 }
 
-/** Returns undefined if removed keys have no grace time, or if gossip is not encrypted. */
+/**
+ * Loads the retired keys. Returns undefined if removed keys have no grace time, or if gossip is not
+ * encrypted.
+ */
 async function openRetiredKeys(
   config: CompleteSerfConfig,
   deps: Deps,

@@ -80,7 +80,10 @@ export class KeyRequests {
 
 const KEY_RESPONSE_TYPE = 8
 
-/** An invalid response counts as an error, with a message as in Serf. */
+/**
+ * Decodes a member's response to a key query. An invalid response becomes an error, with the same
+ * message as in Serf.
+ */
 function decodeResponse(payload: Uint8Array): Pick<KeyResponse, 'result' | 'message' | 'keys'> {
   const response = ifValid(() => decodeSerfMessage(payload))
   if (response?.type === 'keyResponse') return response

@@ -2,9 +2,9 @@ import { MEMBER_EVENT_KINDS, type MemberEvent, type MemberEventKind } from '../e
 import type { SerfMember } from '../member.ts'
 
 /**
- * The members of a Serf agent, and the changes that listeners do not know yet. The agent's
- * list shows a change at once. The event for the change arrives later, or never if the
- * connection is down.
+ * Holds the member list of a real Serf agent, and tracks which changes were already delivered to
+ * listeners. The agent's list shows a change at once. The event for the change arrives later, or never
+ * if the connection is down.
  */
 export class MemberView {
   #members = new Map<string, SerfMember>()

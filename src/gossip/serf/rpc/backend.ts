@@ -23,15 +23,15 @@ export interface RpcBackend {
   /** The agent's statistics in named sections (docs/wire/serf-rpc.md §4.15). */
   stats(): Readonly<Record<string, Readonly<Record<string, string>>>>
   /**
-   * Several changes of members can arrive as one event, as in Serf.
+   * Calls the listener for each event. Changes of several members can arrive as one event, as in Serf.
    * @returns a function that removes the listener
    */
   onEvent(listener: (event: SerfEvent) => void): () => void
-  /** The answers end at the query's deadline. */
+  /** Sends a query, and returns its answers. The stream of answers ends at the query's deadline. */
   query(params: QueryParams): RpcQueryAnswers | Promise<RpcQueryAnswers>
   coordinate(node: string): Coordinate | undefined
   /**
-   * Never rejects. `error` is empty if all nodes succeeded.
+   * Changes or lists the keys of all members. Never rejects. `error` is empty if all nodes succeeded.
    * @param key in base64; empty for `list`
    */
   keys(operation: KeyOperation, key: string): Promise<KeySummary & { readonly error: string }>

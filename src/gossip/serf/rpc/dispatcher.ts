@@ -33,7 +33,10 @@ const RECEIVED_QUERIES_MAX = 4096
 
 export interface Answer {
   readonly bytes: Uint8Array
-  /** Call this when `bytes` are in the send queue. For `leave`, wait until they are sent. */
+  /**
+   * The work that follows the answer. Call it when `bytes` are in the send queue. For `leave`, call it
+   * only after they are sent.
+   */
   readonly followUp?: () => void
 }
 
@@ -286,7 +289,10 @@ function membersAnswer(seq: Seq, members: readonly SerfMember[]): Answer {
   return createAnswer(seq, '', encodeRecord({ Members: members.map(member.encode) }))
 }
 
-/** If the action fails, the answer has the error. */
+/**
+ * Runs `action`, then returns the answer for the client. If the action fails, the answer contains the
+ * error.
+ */
 async function answerAfter(seq: Seq, action: () => Promise<void>): Promise<Answer> {
   return createAnswer(seq, await errorOf(action))
 }

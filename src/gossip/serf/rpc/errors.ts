@@ -26,7 +26,9 @@ export class RpcAuthError extends MusterError {
   readonly code = 'RPC_AUTH'
 }
 
-/** The agent has refused the request, or could not perform it. The agent wrote the message. */
+/**
+ * The agent has refused the request, or could not perform it. The error message comes from the agent.
+ */
 export class RpcRefusedError extends MusterError {
   readonly code = 'RPC_REFUSED'
 }

@@ -31,14 +31,14 @@ export function decodeRecord(encoded: Uint8Array): Fields {
 }
 
 /**
- * RPC uses the new dialect of msgpack, which has separate types for text and bytes. Gossip
- * uses the old dialect.
+ * Encodes a header or body in the new dialect of msgpack, which has separate types for text and bytes.
+ * RPC uses this dialect. Gossip uses the old dialect.
  */
 export function encodeRecord(fields: MsgpackValue): Uint8Array {
   return encodeMsgpack(fields, 'new')
 }
 
-/** Serf also accepts the numbers 0 and 1. */
+/** A boolean. Like Serf, the decoder also accepts the numbers 0 and 1. */
 export const bool: WireType<boolean> = {
   encode: value => value,
   decode: field => field === 1 || (field !== 0 && asBool(field)),
@@ -77,7 +77,10 @@ const status: WireType<MemberStatus> = {
 }
 
 const memberFields = memberRecord(status)
-/** Sent only for a member that has failed repeatedly. Serf ignores these unknown fields. */
+/**
+ * Muster's extra fields for a member that has failed repeatedly. Serf ignores them, because it does not
+ * know them.
+ */
 const flapFields = record({
   flaps: ['Flaps', omittable(uint(0xffff))],
   isHeld: ['Held', omittable(bool)],
@@ -98,7 +101,7 @@ export function membersFromFields(fields: Fields): SerfMember[] {
   return asArray(fields.get('Members')).map(member.decode)
 }
 
-/** Serf sends zeros for an unknown node. */
+/** The coordinate that is sent for an unknown node. It is all zeros, as in Serf. */
 const UNKNOWN_COORDINATE: Coordinate = { vec: [], error: 0, adjustment: 0, height: 0 }
 
 /** The answer to `get-coordinate`. Undefined if the node is unknown. */

@@ -88,7 +88,7 @@ type Bodies = {
 export type RpcCommand = keyof Bodies
 export type RequestBody<C extends RpcCommand> = Bodies[C]
 
-/** Returns no bytes if requests of this command have no body. */
+/** Encodes the body of a request. Returns no bytes if requests of this command have no body. */
 export function encodeRequestBody<C extends RpcCommand>(command: C, body: RequestBody<C>): Uint8Array {
   const types = REQUEST_BODIES as Partial<Record<RpcCommand, WireType<unknown>>>
   const type = types[command]

@@ -32,7 +32,10 @@ export class RpcSession {
   readonly #authKey: string
   #hasHandshake = false
   #isAuthenticated: boolean
-  /** From the last header. If a header lacks a field, the old value stays (serf-rpc §1.2). */
+  /**
+   * The command and sequence number of the last header. If a header lacks one of them, the old value
+   * stays (serf-rpc §1.2).
+   */
   #command = ''
   #seq: Seq = 0
   /** True if the header of a request has arrived, but not its body. */
@@ -76,7 +79,9 @@ export class RpcSession {
     return this.#handleHeader()
   }
 
-  /** Only some errors close the connection, as in Serf (serf-rpc §3). */
+  /**
+   * Handles the header of a request. Only some errors close the connection, as in Serf (serf-rpc §3).
+   */
   #handleHeader(): SessionStep {
     const command = this.#command
     if (command !== 'handshake' && !this.#hasHandshake)

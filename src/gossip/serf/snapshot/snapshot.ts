@@ -2,7 +2,10 @@ import { formatAddress } from '../../../base/tools/index.ts'
 import type { SerfEvent } from '../events.ts'
 import type { LTime } from '../lamport.ts'
 
-/** The file can grow to the larger of these sizes before it is compacted, as in Serf. */
+/**
+ * The file is compacted when it exceeds both this size and `COMPACT_BYTES_PER_MEMBER` for each member,
+ * as in Serf.
+ */
 const COMPACT_BYTES_MIN = 128 * 1024
 const COMPACT_BYTES_PER_MEMBER = 256
 
@@ -84,7 +87,10 @@ export class Snapshot {
     }
   }
 
-  /** Unlike the other clocks, the member clock is also recorded after a leave, as in Serf. */
+  /**
+   * Returns the line for a new time of the member clock. Unlike the other clocks, this clock is also
+   * recorded after a leave, as in Serf.
+   */
   recordMemberClock(ltime: LTime): string {
     return this.#advance('clock', ltime)
   }

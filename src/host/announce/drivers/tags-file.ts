@@ -9,7 +9,10 @@ export class TagsFile {
     this.#path = path
   }
 
-  /** @throws the system's error. Then the file is unchanged */
+  /**
+   * Replaces the file with these tags.
+   * @throws the system's error. Then the file is unchanged
+   */
   write(tags: Readonly<Record<string, string>>): Promise<void> {
     return this.#writes.run(() => writeFileAtomic(this.#path, encodeTagsFile(tags)))
   }

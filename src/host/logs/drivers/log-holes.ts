@@ -2,12 +2,16 @@ import { readSync } from 'node:fs'
 
 /** The size of a block. File systems allocate and free only whole blocks. */
 export const BLOCK_BYTES = 4096
-/** The most bytes of one scan. Reading so many zeros takes about 2 ms. */
+/**
+ * `skipHole` reads at most this many bytes block by block, and then uses binary search. Reading that
+ * many zeros takes about 2 ms.
+ */
 const SCANNED_BYTES_MAX = 4 * 2 ** 20
 
 /**
- * Returns the first position from `from` on that is not in a hole, at most `to`. Deleted lines are a hole,
- * and a service can make one of some TiB by truncate(2). To read through that would take hours.
+ * Returns the first position at or after `from` that is not in a hole of the sparse file, but at most
+ * `to`. Deleted lines leave a hole, and a service can create a hole of several TiB with truncate(2).
+ * Reading through it would take hours.
  */
 export function skipHole(fd: number, from: number, to: number): number {
   const [block, zeros] = [Buffer.alloc(BLOCK_BYTES), Buffer.alloc(BLOCK_BYTES)]

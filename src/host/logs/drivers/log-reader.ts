@@ -8,14 +8,20 @@ import { timesPath } from './log-tail.ts'
 export interface StoredLine {
   readonly atMs: number
   readonly text: string
-  /** Positions in the log. They stay the same until the line is deleted, also for other agents. */
+  /**
+   * The byte offsets of the line in the log. They stay valid until the line is deleted, even after a
+   * restart of the agent.
+   */
   readonly begin: number
   readonly end: number
 }
 
 const CHUNK_BYTES = 64 * 1024
 
-/** Reads the lines of a log that `LogTail` has reported. */
+/**
+ * Reads the lines of a log file, with their times. It sees only lines that `LogTail` has already
+ * processed.
+ */
 export class LogReader implements Disposable {
   readonly #fd: number
   readonly #times: LogTimes
@@ -38,7 +44,10 @@ export class LogReader implements Disposable {
     }
   }
 
-  /** The generation changes when the log is emptied or made again. It is empty if the log has no times yet. */
+  /**
+   * A random id that changes when the log is emptied or created again. It is empty if no times are
+   * recorded for the log yet.
+   */
   get generation(): string {
     return this.#times.generation
   }
@@ -48,19 +57,28 @@ export class LogReader implements Disposable {
     return this.#times.begin
   }
 
-  /** The position after the deleted lines. The agent deletes only the oldest ones, so later zeros are the service's own. */
+  /**
+   * The position at which the deleted lines end. Deleted lines read as zeros. The agent deletes only the
+   * oldest lines, so any later zeros were written by the service.
+   */
   get deletedEnd(): number {
     const { begin, end } = this
     this.#chunk = Buffer.alloc(0) // the hole may have grown since the last read
     return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeleted(begin, end) : begin
   }
 
-  /** The size of the file. It is more than `end` if the file has output without a time, such as half a line. */
+  /**
+   * The size of the file. It is greater than `end` if some output has no recorded time yet, such as an
+   * unfinished line.
+   */
   get fileBytes(): number {
     return fstatSync(this.#fd).size
   }
 
-  /** Returns the time of the first line from a position on, or else of the last line. */
+  /**
+   * Returns the time of the first line at or after a position. If there is no such line, returns the
+   * time of the last line.
+   */
   timeAt(position: number): number {
     const index = Math.max(
       1,
@@ -77,13 +95,16 @@ export class LogReader implements Disposable {
     return Math.max(0, this.#times.end)
   }
 
-  /** Returns the position of the first line since a time. */
+  /** Returns the position of the first line that was written at or after `atMs`. */
   since(atMs: number): number {
     const index = this.#times.find(record => record.atMs < atMs)
     return this.#times.get(Math.max(0, index - 1)).offset
   }
 
-  /** Reads the lines after a position. If the log has begun again meanwhile, reads all. */
+  /**
+   * Yields the lines after a position. If the position is beyond the end, the log has been emptied, so
+   * all lines are yielded.
+   */
   *after(position: number): Generator<StoredLine> {
     const from = position > this.end ? 0 : position
     const first = this.#times.find(({ offset }) => offset <= from)
@@ -123,7 +144,10 @@ export class LogReader implements Disposable {
     }
   }
 
-  /** Skips deleted lines, whose place reads as zeros. A line that only begins with some zeros follows a newline. */
+  /**
+   * Returns the position after any deleted lines at `begin`. Deleted lines read as zeros. Zeros that
+   * directly follow a newline and fill no whole block are part of a real line, and are not skipped.
+   */
   #skipDeleted(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)
     if (afterHole > begin || begin === 0 || this.#read(begin - 1, 1)[0] !== 0) return afterHole

@@ -17,19 +17,35 @@ import { LineSplitter } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 
-/** After reading this many bytes, which takes 0.1 ms, the agent can do other work. */
+/** The most bytes that are read before the event loop gets a turn. Reading them takes 0.1 ms. */
 const READ_BYTES_MAX = 256 * 1024
-/** After reporting this many lines to the agent's log, the agent can do other work. */
+/** The most lines that are copied to the agent's log before the event loop gets a turn. */
 const READ_LINES_MAX = 2_000
-/** The most output that the agent reports at once at the end of a service. Then it skips to the last lines. */
+/**
+ * The most output that `finish` reports when a service has ended. Beyond it, `finish` skips to the last
+ * lines.
+ */
 const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
-/** The limits for a flood of output. With so many unread bytes, the agent only records times. Otherwise a service could fill the disk faster than lines are reported. */
+/**
+ * The limits for a flood of output. With more than `bytes` unread, the agent stops reporting lines and
+ * only records their times, for `readBytesMax` in each poll. Otherwise a service could fill the disk
+ * faster than its lines are reported.
+ */
 const FLOOD = { bytes: 32 * 2 ** 20, readBytesMax: 4 * 2 ** 20 }
-/** The file is watched and also polled, because inotify does not work on all file systems. */
+/**
+ * The polling interval. The file is polled as well as watched, because inotify does not work on all file
+ * systems.
+ */
 const POLL_MS = 250
-/** One to two steps of space are reserved after the end of the file. */
+/**
+ * The largest step in which disk space is reserved. One to two steps are kept reserved after the end of
+ * the file.
+ */
 const RESERVE_STEP_BYTES_MAX = 512 * 1024
-/** The file begins again at this length, deleted lines included. The limit of ext4 is 16 TiB. */
+/**
+ * At this length, which includes the holes of deleted lines, the file is emptied. The limit of ext4 is
+ * 16 TiB.
+ */
 const FILE_BYTES_MAX = 8 * 2 ** 40
 const COMPARED_BYTES = 64
 const REWRITTEN_BYTES_MAX = 4 * 2 ** 20
@@ -41,8 +57,11 @@ const CANNOT_READ =
   'cannot read the log of a service, or cannot write next to it; trying again. The service can still write'
 
 /**
- * Tells from which offset on a sink lacks the lines of a log, and how many bytes of them may stay.
- * `shippedEnd` is the offset of the sink that is furthest. Undefined: there is no sink.
+ * Returns which lines of a log must be kept because a sink has not confirmed them. Undefined if the log
+ * has no sink.
+ * - `from`: the offset that the slowest sink has reached.
+ * - `shippedEnd`: the offset that the fastest sink has reached.
+ * - `bytesMax`: the most bytes that are kept for sinks.
  */
 export type KeptLines = (
   path: string,
@@ -57,7 +76,8 @@ interface TailDeps {
 
 /**
  * Reports the lines in the log file of a service, and records their times for `muster logs`. If
- * the file becomes too large, deletes the oldest lines that were reported. Lines that a sink lacks stay longer.
+ * the file becomes too large, deletes the oldest reported lines. Lines that a sink has not confirmed are
+ * kept longer.
  *
  * The next agent continues after the last line with a time. If this agent is killed before it
  * has saved the time, the next one reports some lines again, but loses no line.
@@ -66,8 +86,8 @@ interface TailDeps {
  * offsets stay valid. If the file system does not support holes, the file is rewritten when all
  * lines are read. A line that the service writes just then can be lost.
  *
- * Some space after the end of the file is reserved, so that the service can write on a full disk. There,
- * the oldest lines give their space to new ones (docs/decisions/0019).
+ * Some space after the end of the file is reserved, so that the service can write on a full disk.
+ * On a full disk, the oldest lines are deleted to make room for new ones (docs/decisions/0019).
  */
 export class LogTail {
   readonly #path: string
@@ -95,17 +115,23 @@ export class LogTail {
   /** True while the next poll follows at once. */
   #hasMore = false
   #isFinishing = false
-  /** The lines that were written while no agent ran are read. */
+  /** True once all lines that were written while no agent ran have been read. */
   #hasCaughtUp = false
-  /** True from a flood until all output is read. */
+  /** True from the moment that lines are skipped in a flood, until the end of the file is reached. */
   #hasSkipped = false
-  /** True while the log is too large because a sink lacks its lines. */
+  /** True while the log exceeds its size limit, because a sink has not confirmed its old lines. */
   #isKept = false
-  /** True from a truncation until the times have begun again. */
+  /** True after the file was found truncated, until `#times` has been restarted. */
   #isTruncated = false
-  /** The bytes before `#readOffset`. If they change, the file was truncated and has grown again. */
+  /**
+   * A copy of the bytes just before `#readOffset`. If the file has other bytes there, it was truncated
+   * and has grown again.
+   */
   #lastBytes = Buffer.alloc(0)
-  /** The last line was complete without a newline. */
+  /**
+   * True if the last line was reported without a newline, so the next line needs a new record in
+   * `#times`.
+   */
   #endsLine = false
   #watcher: FSWatcher | undefined
   #timer: Timer | undefined
@@ -195,7 +221,8 @@ export class LogTail {
   }
 
   /**
-   * Logs errors. Then the next poll tries again.
+   * Does the work of one poll: reads new lines, saves their time, and frees and reserves disk space. An
+   * error is logged, and the next poll tries again.
    * @returns true if there is more to read now
    */
   #readAndFreeSpace(): boolean {
@@ -313,7 +340,10 @@ export class LogTail {
     else ftruncateSync(this.#fd, 0)
   }
 
-  /** True while the rewrite must wait for a sink. A rewrite keeps only the newest lines. While a sink lacks older ones, the file may grow to the limit for those. */
+  /**
+   * True while `#rewriteNewest` must wait, because it would drop lines that a sink has not confirmed. It
+   * waits only until the log exceeds `bytesMax` of `KeptLines`.
+   */
   #mustWaitWithRewrite(size: number): boolean {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined || size - this.#times.begin > kept.bytesMax) return false
@@ -348,7 +378,10 @@ export class LogTail {
     this.#times.removeBefore(begin) // fails if the disk is full, so the hole comes first
   }
 
-  /** Returns the offset of the oldest line that must stay for a sink. Above the limit, an eighth of them goes. */
+  /**
+   * Returns the offset of the oldest line that must be kept for a sink. If the unconfirmed lines exceed
+   * `bytesMax`, only the newest 7/8 of that limit are kept.
+   */
   #keptFrom(): number {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
     if (kept === undefined) return Number.POSITIVE_INFINITY
@@ -392,8 +425,8 @@ export class LogTail {
   }
 
   /**
-   * Reserves disk space for the times of the log's lines.
-   * A line without a time is not shipped. So with a sink, the times need a reserve, too.
+   * Reserves disk space for the `.times` file, if the log has a sink. A line is shipped only after its
+   * time is recorded, so that must also work on a full disk.
    * @returns true if a reservation has begun
    */
   #reserveForTimes(stepBytes: number): boolean {
@@ -410,7 +443,10 @@ export class LogTail {
     return true
   }
 
-  /** Deletes the oldest lines on a full disk. @param isUrgent also those that a sink lacks */
+  /**
+   * Deletes the oldest lines to free space on a full disk.
+   * @param isUrgent if true, even lines that a sink has not confirmed may be deleted
+   */
   #makeRoom(bytes: number, isUrgent: boolean): void {
     if (!this.#canPunch) return
     const kept = this.#keptLines?.(this.#path, this.#times.generation)
@@ -428,7 +464,7 @@ export class LogTail {
     })
   }
 
-  /** Returns infinity if the file is gone. */
+  /** Returns the free space on the log's file system, or infinity if the log file is gone. */
   #freeBytes(): number {
     try {
       const { bavail, bsize } = statfsSync(this.#path)
@@ -462,7 +498,7 @@ function wholeBlocks(bytes: number): number {
   return Math.floor(bytes / BLOCK_BYTES) * BLOCK_BYTES
 }
 
-/** Deletes a log and the file next to it. */
+/** Deletes a log and its `.times` file. */
 export function deleteLog(path: string): void {
   for (const each of [path, timesPath(path)]) rmSync(each, { force: true })
 }

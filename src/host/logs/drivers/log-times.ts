@@ -12,26 +12,30 @@ import {
 } from 'node:fs'
 import { systemRandom } from '../../../base/tools/index.ts'
 
-/** The lines before `offset`, back to the record before, were written at about `atMs`. */
+/**
+ * One record of a `.times` file. The lines between the previous record's offset and `offset` were
+ * written at about `atMs`.
+ */
 export interface LogTime {
   readonly offset: number
   readonly atMs: number
 }
 
-/** The length of a record. All have the same, so that the n-th one is found at once. */
+/** The length of a record. It is fixed, so that a record can be read directly by its index. */
 const RECORD_BYTES = 32
-/** The place of the time in a record. */
+/** The byte range of the time field in a record. */
 const TIME = { begin: 17, end: 31 }
 /** Lines that are written within this time share a record, unless they are long. */
 const STEP_MS = 10
 const STEP_BYTES = 4096
 
 /**
- * Says when the lines of a log were written. The log itself has no times, because services
- * write into it directly. The first record says where the log begins, and has the generation in place of a time.
+ * The `.times` file of a log, which records when the lines were written. The log itself has no times,
+ * because services write into it directly. The first record is special: it holds the offset at which the
+ * log begins, and the `generation` in place of a time.
  */
 export class LogTimes implements Disposable {
-  /** The length up to which `LogTail` has reserved space. A new file has none. */
+  /** The file length up to which `LogTail` has reserved disk space. It is 0 for a new file. */
   reservedBytes = 0
   readonly #path: string
   #fd: number
@@ -40,7 +44,10 @@ export class LogTimes implements Disposable {
   #canExtendLast = false
   #generation = ''
 
-  /** @throws the system's error. With `r`, also if there is no such file */
+  /**
+   * Opens the file. The mode `r+` creates a missing file.
+   * @throws the system's error, for example if the file is missing in the mode `r`
+   */
   constructor(path: string, mode: 'r' | 'r+') {
     this.#path = path
     this.#fd = openSync(path, mode === 'r' ? 'r' : constants.O_RDWR | constants.O_CREAT, 0o600)
@@ -74,7 +81,7 @@ export class LogTimes implements Disposable {
     return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 } // a power failure can damage a record
   }
 
-  /** Returns the first index whose record is not `isBefore`, by binary search. */
+  /** Returns the index of the first record for which `isBefore` is false. Uses binary search. */
   find(isBefore: (record: LogTime) => boolean): number {
     let [low, high] = [0, this.#count]
     while (low < high) {
@@ -85,13 +92,18 @@ export class LogTimes implements Disposable {
     return low
   }
 
-  /** Returns the first recorded offset that is not below `offset`, or else the end. */
+  /**
+   * Rounds `offset` up to the offset of a record. Beyond the last record, returns the end of the log.
+   */
   offsetFrom(offset: number): number {
     const index = this.find(record => record.offset < offset)
     return index === this.#count ? Math.max(0, this.end) : this.get(index).offset
   }
 
-  /** Returns the last recorded offset that is not above `offset`, or else the beginning. */
+  /**
+   * Rounds `offset` down to the offset of a record. Before the first record, returns the start of the
+   * log.
+   */
   offsetUpTo(offset: number): number {
     return this.get(Math.max(0, this.find(record => record.offset <= offset) - 1)).offset
   }
@@ -105,7 +117,7 @@ export class LogTimes implements Disposable {
     this.#readLast()
   }
 
-  /** Adds the time of all lines before `offset`. */
+  /** Records that the new lines, up to `offset`, were written at `atMs`. */
   append(offset: number, atMs: number): void {
     const last = this.#canExtendLast ? this.#last : undefined
     const isSameStep =

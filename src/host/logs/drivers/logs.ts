@@ -13,18 +13,21 @@ export interface LogQuery {
   readonly isWanted: (service: string) => boolean
   /** Chooses lines by their text. Default: all. */
   readonly isShown?: ((text: string) => boolean) | undefined
-  /** Continues after a page. Logs that it does not know are read from their beginning. */
+  /**
+   * The `next` of the previous page, to continue from there. A log that is missing in it is read from
+   * its beginning.
+   */
   readonly after?: LogPositions | undefined
   /** Chooses the lines since this time, unless `after` is given. */
   readonly sinceMs?: number | undefined
-  /** Chooses so many of the newest lines, unless `after` is given. */
+  /** Chooses this many of the newest lines, unless `after` is given. */
   readonly last?: number | undefined
 }
 
 /** For each log, the position after the last line that was read. */
 export type LogPositions = ReadonlyMap<string, number>
 
-/** A page has at most about 256 KiB of lines. */
+/** One page of log lines. It has at most about 256 KiB. */
 export interface ServiceLogPage {
   /** The lines, in the order of their times. */
   readonly lines: readonly ServiceLine[]
@@ -74,8 +77,9 @@ const KEEP_MS = 7 * 24 * 3_600_000
 const GONE_LOGS_MAX = 20
 
 /**
- * Deletes the logs of services that are gone: after a week, or if there are too many. Logs with lines that a sink
- * lacks stay. Together they have the limit of one log; above it, the older ones are emptied.
+ * Deletes the logs of removed services, after a week or if there are too many such logs. A log is kept
+ * if a sink has not confirmed all its lines. These kept logs share the size limit of one log. Above that
+ * limit, the older ones are emptied.
  */
 export function deleteOldLogs(
   directory: string,
@@ -97,7 +101,10 @@ export function deleteOldLogs(
   }
 }
 
-/** Returns undefined if no sink lacks a line. */
+/**
+ * Returns how many bytes of a log are not shipped yet, and the limit for them. Undefined if all are
+ * shipped.
+ */
 function unshippedOf(path: string, keptLines: KeptLines | undefined) {
   if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
   using reader = new LogReader(path)
@@ -106,7 +113,10 @@ function unshippedOf(path: string, keptLines: KeptLines | undefined) {
   return { bytes: reader.end - Math.max(kept.from, reader.begin), bytesMax: kept.bytesMax }
 }
 
-/** Frees the space of a log, but keeps its length. So a sink learns the size of the gap. */
+/**
+ * Deletes all lines of a log, but keeps the file's length, so that a sink can be told how many bytes it
+ * has missed.
+ */
 function deleteLines(path: string): void {
   const { size, atime, mtime } = statSync(path)
   truncateSync(path, 0)
@@ -116,7 +126,10 @@ function deleteLines(path: string): void {
   times.removeBefore(times.end)
 }
 
-/** Yields the lines of a log. A reader that was too slow gets a line in place of those that it has missed. */
+/**
+ * Yields the lines after a position. If some of them are already deleted, first yields a notice with the
+ * number of missed bytes.
+ */
 function* linesWithGap(reader: LogReader, position: number): Generator<StoredLine> {
   const { begin } = reader
   if (position < begin) {

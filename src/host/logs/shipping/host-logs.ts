@@ -16,7 +16,7 @@ export interface OwnLog {
 /** The fields of a record that depend on its text. */
 export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { readonly atMs?: number }
 
-/** The things that only a running node knows about its logs. */
+/** The data and functions that shipping needs from the running node. */
 export interface HostLogs {
   readonly node: string
   readonly eventLog: Pick<EventLog, 'read' | 'firstIndex' | 'lastIndex' | 'bytesAfter'>

@@ -15,15 +15,21 @@ export interface PagePart {
 export interface PartQuery {
   readonly after: Position | undefined
   readonly bytesMax: number
-  /** The present time. It is undefined if no more lines will come, so the last one does not wait for the rest of a stack trace. */
+  /**
+   * The current Unix time. Undefined if no more lines will come. Then the last line is returned at once,
+   * without waiting for the rest of a stack trace.
+   */
   readonly wallMs: number | undefined
 }
 
 /** This overhead is counted for each line, so that a page of very short lines has at most 4,000 records. */
 const OVERHEAD_BYTES = 64
-/** The times of files are a few milliseconds behind the clock. */
+/** An allowance for file timestamps, which lag a few milliseconds behind the clock. */
 const FILE_TIME_MS = 20
-/** The maximum wait for output that has no time yet. It can be half a line that never ends. */
+/**
+ * The longest that a log's last record waits for following output whose time is not recorded yet. That
+ * output can be an unfinished line that never ends.
+ */
 const UNREAD_MS_MAX = 3_000
 
 /** Reads the next records of a log. A page never ends inside a stack trace. */

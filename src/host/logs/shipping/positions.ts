@@ -7,7 +7,10 @@ export interface Position {
 /** Maps the name of each log to its position. A log that is missing here is read from offset 0. */
 export type Positions = ReadonlyMap<string, Position>
 
-/** The names of the two logs that belong to no service. No service has a dot in its name. */
+/**
+ * The names of the two logs that belong to no service. They cannot collide with a service, because no
+ * service has a dot in its name.
+ */
 export const AGENT_LOG = 'muster.agent'
 export const HISTORY = 'muster.history'
 
@@ -19,7 +22,10 @@ export function formatPositions(positions: Positions): string {
   return lines.sort().join('')
 }
 
-/** Skips damaged lines. Their logs are sent again. */
+/**
+ * Parses the output of `formatPositions`. A damaged line is skipped, so its log is sent again from the
+ * start.
+ */
 export function parsePositions(text: string): Map<string, Position> {
   const lines = [...text.matchAll(/^(.+) (\w+) (\d{1,15})\n/gm)]
   return new Map(
@@ -27,7 +33,10 @@ export function parsePositions(text: string): Map<string, Position> {
   )
 }
 
-/** Returns the offset at which a log of this generation continues. */
+/**
+ * Returns the offset at which to continue reading a log. It is 0 if the position belongs to another
+ * generation of the log.
+ */
 export function offsetIn(generation: string, position: Position | undefined): number {
   return position?.generation === generation ? position.offset : 0
 }

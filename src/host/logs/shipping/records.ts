@@ -1,4 +1,4 @@
-/** Makes records of stored lines and of the event log. */
+/** Converts stored log lines and entries of the event log to `LogRecord`s. */
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import { ACCESS_LOG, serviceOf } from '../drivers/logs.ts'
 import type { LogRecord } from '../record.ts'
@@ -6,12 +6,15 @@ import type { Content, HostLogs, OwnLine } from './host-logs.ts'
 import { AGENT_LOG, HISTORY } from './positions.ts'
 
 const WARNING = 4
-/** The most characters of a line of the agent. With three bytes for each, the line still fits into `LINE_BYTES_MAX`. */
+/**
+ * The most characters of a line in the agent's own log. Even with three bytes per character, the line
+ * fits into `LINE_BYTES_MAX`.
+ */
 const OWN_CHARACTERS_MAX = 5_000
 
 /** Makes the records of one generation of one log. */
 export class Records {
-  /** True if the log can have stack traces. */
+  /** True if this is the log of a service. Only those logs are searched for stack traces. */
   readonly isOfService: boolean
   readonly #host: HostLogs
   readonly #log: string
@@ -60,14 +63,14 @@ export class Records {
     }
   }
 
-  /** Says that the bytes between two offsets were deleted. */
+  /** Returns a `gap` record, which reports that the bytes between two offsets were deleted. */
   ofGap(from: number, to: number, atMs: number): LogRecord {
     const lostBytes = to - from
     const text = `${lostBytes} bytes of the log ${this.#log} were deleted before they were shipped`
     return { ...this.#gap(`gap-${from}-${to}`, from, atMs, text), lostBytes }
   }
 
-  /** Says that lines before `offset` may be missing. */
+  /** Returns a `gap` record without a size, which reports that lines before `offset` may be missing. */
   ofUnknownGap(offset: number, atMs: number): LogRecord {
     const text = `the log ${this.#log} was emptied or shortened; lines that were not shipped by then are lost`
     return this.#gap(`gap-${offset}`, offset, atMs, text)

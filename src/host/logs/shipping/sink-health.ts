@@ -2,7 +2,10 @@ import type { Deps } from '../../../base/tools/index.ts'
 import type { CopyAttempt } from '../copy-log.ts'
 import type { SinkStatus } from '../record.ts'
 
-/** The pauses between warnings about a sink. The warnings are shipped, too, so without a pause each refused one would cause the next. */
+/**
+ * The shortest pauses between warnings about a sink. Warnings are shipped too. Without a pause, each
+ * warning that the sink rejects would cause another warning.
+ */
 const WARNING_PAUSE_MS = { failure: 60_000, rejection: 3_600_000 }
 const PROBLEM_CHARACTERS_MAX = 500
 const CANNOT_SHIP =
@@ -57,7 +60,10 @@ export class SinkHealth {
     }
   }
 
-  /** @returns false if the last such warning is too recent */
+  /**
+   * Logs a warning, unless the last warning of this kind is too recent.
+   * @returns true if it was logged
+   */
   #warn(kind: keyof typeof WARNING_PAUSE_MS, reason: string, sentence: string): boolean {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs - this.#warnedAtMs[kind] < WARNING_PAUSE_MS[kind]) return false

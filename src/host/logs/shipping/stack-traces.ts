@@ -2,8 +2,8 @@ import type { StoredLine } from '../drivers/log-reader.ts'
 import { LINE_BYTES_MAX } from '../line-splitter.ts'
 
 /**
- * The part of an error that the last line belongs to.
- * - `none`: it can still be the first line of a stack trace
+ * The state of the stack trace parser: the part of an error that the last line belongs to.
+ * - `none`: an ordinary line, which can still turn out to be the first line of a stack trace
  * - `heading`: a logger's own line, which the error may follow
  * - `source`: the line of code that Node prints before an error
  */
@@ -20,19 +20,31 @@ type Part =
   | 'go'
 
 const RECORD_BYTES_MAX = 64 * 1024
-/** A line joins a record only if it was written so soon after the line before. Each last line of a log waits so long. */
+/**
+ * The longest pause between two lines of one record: after its first line, and inside a stack trace. So
+ * the last line of a log waits this long before it is shipped.
+ */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
-/** The longest pause between the lines of an error's message. They can have any text, but they are written together. */
+/**
+ * The longest pause between the lines of a multi-line error message. Such lines can have any text, so
+ * they are recognized by being written together.
+ */
 const MESSAGE_PAUSE_MS_MAX = 50
 
-/** The longest time for which a stack trace is collected. Output that looks like an endless one must not wait for 64 KiB. */
+/**
+ * The longest time for which lines are collected into one stack trace. Otherwise output that looks like
+ * an endless trace would be held back until it reaches 64 KiB.
+ */
 const TRACE_MS_MAX = 10_000
 
 const HEADING = /^.{0,200}(error|exception|critical|fatal|severe|warn|fail)/i
 /** The first line of an error in Node, Java, .NET and Ruby. */
 const ERROR =
   /^(Exception in thread |Unhandled exception\. |[\w.$]{0,200}(Error|Exception)( \[\w+\])?(:|$)|\S{1,300}:\d+:in .*\)$)/
-/** Java and .NET name the package, which the heading of another record does not begin with. */
+/**
+ * Matches an exception name with its package, as Java and .NET print it. An ordinary log line does not
+ * begin like that.
+ */
 const QUALIFIED_ERROR = /^\w+\.[\w.$]{1,200}(Error|Exception)(:|$)/
 /** Matches the start of a logger's record: a time, an address, a level, or JSON. */
 const LOG_RECORD =
@@ -53,8 +65,8 @@ const GO_LINE =
 const INDENTED = /^[ \t]/
 
 /**
- * One line, or the lines of a stack trace. Only the stored texts and times decide which lines belong together.
- * So the next agent makes the same records of them.
+ * The lines that form one record: a single line, or a whole stack trace. The grouping depends only on
+ * the stored texts and times, so the next agent builds the same records.
  */
 export class LineGroup {
   readonly first: StoredLine
@@ -94,7 +106,10 @@ export class LineGroup {
     return true
   }
 
-  /** Returns a negative time while a line that is written at `wallMs` can join. A clock that was set back ends the group. */
+  /**
+   * Returns how long before `wallMs` the group stopped accepting lines. Negative while a line can still
+   * join. A clock that was set back also ends the group.
+   */
   msSinceComplete(wallMs: number): number {
     const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'
     const pauseMsMax = isInTrace ? PAUSE_MS_MAX.inTrace : PAUSE_MS_MAX.afterFirstLine
@@ -110,7 +125,10 @@ function firstPart(text: string): Part {
   return HEADING.test(text) ? 'heading' : 'none'
 }
 
-/** Returns undefined if the line begins a new record. @param pauseMs the time since the line before */
+/**
+ * Returns the `Part` that the next line belongs to, or undefined if that line begins a new record.
+ * @param pauseMs the time since the previous line
+ */
 function partAfter(part: Part, text: string, pauseMs: number): Part | undefined {
   const isTogether = pauseMs <= MESSAGE_PAUSE_MS_MAX
   const isMessage = () =>

@@ -10,8 +10,8 @@ export interface End {
 }
 
 /**
- * Tells the next agent that a service has ended, and must not start again. It holds until the next
- * boot, and only for the same settings.
+ * A file that tells the next agent that a service has ended, and must not start again. It is valid until
+ * the next boot, and only while the service's settings stay the same.
  */
 export class EndFile {
   readonly #path: string
@@ -32,7 +32,7 @@ export class EndFile {
     }
   }
 
-  /** @param end undefined deletes the file */
+  /** Saves how the service has ended. If `end` is undefined, deletes the file. */
   save(spec: ServiceSpec, end: End | undefined): void {
     try {
       if (end === undefined) rmSync(this.#path, { force: true })

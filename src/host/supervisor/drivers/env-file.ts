@@ -14,14 +14,18 @@ import type { ServiceSpec } from '../spec.ts'
 
 /** The maximum size of an `env_file`. The kernel takes about 2 MiB of variables. */
 const BYTES_MAX = 2 ** 20
-/** The timeout of the reading process. The application's user can stop it by a signal, and the agent waits meanwhile. */
+/**
+ * The timeout of the child process that reads the file. The application's user could suspend that
+ * process with a signal, and the agent is blocked while it waits.
+ */
 const READ_MS_MAX = 3_000
 const NOBODY = 65_534
 
 /**
- * Reads a file of `env_file`. If somebody besides root can change its path, it may be a link to root's
- * secrets. Then it is read with the rights of `user`, or else with those of that somebody.
- * @throws an error with a sentence, or the system's error
+ * Reads one file of `env_file`. If a user other than root can change its path, the file could be a link
+ * to root's secrets. In that case it is read with the rights of `user`. Without `user`, it is read with
+ * the rights of the user who can change the path.
+ * @throws an error with a message for the operator, or the system's error
  */
 export function readEnvFile(path: string, user: string | undefined): string {
   const stats = statSync(path)
@@ -47,7 +51,10 @@ export function readEnvFile(path: string, user: string | undefined): string {
   )
 }
 
-/** Returns the identity with whose rights the file is read. An entry of root that others can change gives only the rights of its group. */
+/**
+ * Returns the account that reads the file: the owner of this path entry. If root owns the entry, the
+ * account is `nobody`, with the entry's group if that group can change the entry.
+ */
 function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)
     return findAccount(String(uid)) ?? { name: String(uid), uid, gid: NOBODY, groups: [NOBODY] }

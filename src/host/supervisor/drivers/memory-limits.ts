@@ -10,10 +10,16 @@ interface MemoryLimitsDeps {
   ) => Promise<{ instanceId: string; bytes: number }[]>
 }
 
-/** The pause between two samples. A sample reads all of /proc, so a host with many processes pauses longer. */
+/**
+ * The pause between two memory samples: `timesSample` times as long as the last sample took, within the
+ * limits. A sample reads all of /proc, so it is slow on a host with many processes.
+ */
 const PAUSE = { msMin: 500, msMax: 2_000, timesSample: 50 }
 
-/** Tells the supervisor the memory of each instance with `mem_limit` that is ready or stopping, until `signal` aborts. */
+/**
+ * Measures the memory of each ready or stopping instance that has a `mem_limit`, and reports it to the
+ * supervisor. Repeats that until `signal` aborts.
+ */
 export async function watchMemoryLimits(
   { clock, supervisor, measureMemory }: MemoryLimitsDeps,
   signal: AbortSignal,

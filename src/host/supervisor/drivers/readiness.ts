@@ -8,11 +8,14 @@ type ProbeResult = Awaited<ReturnType<typeof probe>>
 export interface Readiness extends ProbeResult {
   /** Advice for the user. It is set if waiting is unlikely to help. */
   readonly advice?: ReadyAdvice
-  /** Set if the check has passed, but has seen no page. */
+  /** Set if the check has passed, but proves little, for example because it got a redirect. */
   readonly limit?: CheckLimit
 }
 
-/** Maps each HTTP status that blames the probe's request to the setting that changes the request. */
+/**
+ * The advice for each HTTP status that suggests that the probe's request is wrong, such as a wrong path
+ * or `Host` header.
+ */
 const ADVICE: Readonly<Record<number, ReadyAdvice['code']>> = {
   400: 'ready-other-host',
   401: 'ready-other-path',
@@ -26,8 +29,9 @@ const LOCATION_LENGTH_MAX = 200
 const PORT_WAIT = { pauseMs: 50, timeoutMs: 1_000 }
 
 /**
- * Checks once whether a service is ready. A redirect to HTTPS comes from a middleware, also if every page
- * is broken. So the check then asks again, as a balancer does for a visitor with HTTPS. Never throws.
+ * Checks once whether a service is ready. A redirect to HTTPS proves little, because a middleware sends
+ * it even if every page is broken. So the check then repeats the request, as a balancer would send it
+ * for an HTTPS visitor. Never throws.
  */
 export async function checkReadiness(
   target: ProbeTarget,
@@ -51,8 +55,9 @@ export async function checkReadiness(
 }
 
 /**
- * Waits before a start. If another program has the port, its answers would pass the readiness check.
- * @throws LaunchError
+ * Waits briefly until the service's port is free, before a start. If another program had the port, its
+ * answers would pass the readiness check.
+ * @throws LaunchError if the port stays taken
  */
 export async function untilPortIsFree({ ip, port }: ServiceSpec, clock: Clock): Promise<void> {
   if (port === undefined) return

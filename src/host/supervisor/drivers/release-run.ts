@@ -12,8 +12,8 @@ interface ReleaseDeps extends Pick<Deps, 'clock' | 'log'> {
 const TIMEOUT_MS = 600_000
 
 /**
- * One run of a service's command `release`. Like a service, it survives a killed agent: a migration
- * that is cut in the middle is worse than one whose result nobody sees.
+ * One run of a service's `release` command. Like a service, it keeps running if the agent is killed,
+ * because an interrupted migration is worse than a migration whose result is lost.
  */
 export class ReleaseRun {
   /** Resolves when the command has ended, and its files are removed. Never rejects. */
@@ -55,7 +55,10 @@ export class ReleaseRun {
     return this.#closing === undefined
   }
 
-  /** Returns the lines after the first `count`, as far as they are still in memory, and the number of all. */
+  /**
+   * Returns the output lines after the first `count` lines, as far as they are still in memory. The
+   * returned `count` is the total number of lines so far.
+   */
   outputAfter(count: number): { readonly lines: readonly string[]; readonly count: number } {
     const { lines } = this.#output
     const first = Math.max(0, lines.length - (this.#lineCount - count))

@@ -18,7 +18,10 @@ export interface SupervisorConfig {
   readonly dockerSocket?: string
 }
 
-/** Chooses the runtime of each instance, and knows its files. */
+/**
+ * Creates the `Runtime` of each instance, for a process or for a container, and provides the paths of
+ * its files.
+ */
 export class Runtimes {
   readonly engine: DockerClient
   readonly #config: SupervisorConfig
@@ -28,7 +31,10 @@ export class Runtimes {
     this.engine = new DockerClient(config.dockerSocket ?? '/var/run/docker.sock')
   }
 
-  /** @param isWanted false if `spec` may say nothing about what runs */
+  /**
+   * Creates the runtime for one instance.
+   * @param isWanted false if the service is no longer configured. Then `spec` may be only a placeholder
+   */
   create(
     key: string,
     spec: ServiceSpec,

@@ -84,7 +84,10 @@ export class Service implements ManagedService {
   #checkLimit: CheckLimit | undefined
   #memory: MemoryTrend | undefined
   #tooLarge: MemoryUse | undefined
-  /** The output before the stop signal. What follows is about the signal, and explains no failure. */
+  /**
+   * The output up to the moment of the stop signal. Later lines are about the shutdown, and do not
+   * explain a failure.
+   */
   #linesBeforeSignal: readonly string[] | undefined
   #drainAbort = new AbortController()
   readonly #queue: ServiceEffect[] = []
@@ -156,7 +159,10 @@ export class Service implements ManagedService {
     return differenceFrom(this.#deps.wantedSpec(), this)
   }
 
-  /** True if the service has ended with success. Then a stop and a start of the agent do not repeat it. */
+  /**
+   * True if the service has ended successfully. Then it is not run again, even after the agent is
+   * stopped and started.
+   */
   get #isDone(): boolean {
     return this.state === 'ended' && this.#core.failure === undefined && this.#difference === undefined
   }
@@ -179,12 +185,15 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** The readiness probe of the running instance. Undefined without one. */
+  /**
+   * The target of the running instance's readiness probe. Undefined if nothing runs, or if the service
+   * has no probe.
+   */
   get readinessTarget(): ProbeTarget | undefined {
     return this.#instance && readinessTargetOf(this.spec, this.#instance)
   }
 
-  /** Makes the supervisor replace the instance, because it is not well. */
+  /** Makes the supervisor replace the instance, because it is unhealthy. */
   replace(cause: ReplaceCause): void {
     if (isBroken(cause)) this.#budgetWait?.abort()
     this.hurry()
@@ -193,7 +202,10 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** Takes a sample of the memory. The grace period of a stop ends at the limit. @returns true if a new instance should take its place */
+  /**
+   * Records a memory sample. If a stopping instance reaches its limit, its grace period ends.
+   * @returns true if the instance should be replaced
+   */
   addMemorySample(use: MemoryUse): boolean {
     if (isRunaway(this.replaceCause, use)) {
       this.replaceCause = { ...use, code: 'memory-limit', lastedMs: this.replaceCause.lastedMs }
@@ -221,19 +233,25 @@ export class Service implements ManagedService {
     this.#budgetWait?.abort()
   }
 
-  /** Lets the next stop wait for open requests, until `hurry`. */
+  /** Gives the next stop a long drain, so that open requests can finish. `hurry` ends it. */
   allowLongDrain(): void {
     this.#stopTimes.allowLongDrain()
   }
 
-  /** Ends the grace period: limits the drain to `stop.drain`, from its beginning. `stop.timeout` begins now at the earliest. */
+  /**
+   * Ends the grace period. The drain is then limited to `stop.drain`, counted from its start.
+   * `stop.timeout` is counted from now, or from the end of the drain.
+   */
   hurry(): void {
     if (!this.#stopTimes.hurry()) return
     this.#core.limitStop(this.#nowMs(), this.spec.stop.timeout)
     this.#schedule()
   }
 
-  /** Waits, in traffic, until the pool has enough servers without this one. Never rejects. */
+  /**
+   * Waits until the pool has enough servers without this instance. The instance keeps getting traffic
+   * meanwhile. Never rejects.
+   */
   async waitForBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#budgetWait?.abort()
     if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
@@ -256,8 +274,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Stops the service, after a drain if there is a `drainer`. A second call without one ends the
-   * drain. With a timeout of 0, it also kills the command `finish`.
+   * Stops the service, after a drain if there is a `drainer`. A second call without a `drainer` ends the
+   * drain. A timeout of 0 also kills the `finish` command.
    */
   stop(drainer?: Drainer, timeoutMs?: number): void {
     if (this.#isDone) return
@@ -319,7 +337,11 @@ export class Service implements ManagedService {
     this.#apply(this.#core.ended(end.reason))
   }
 
-  /** Saves that the service has ended. With `never`, it does so while the service runs, because the service may end while no agent runs. */
+  /**
+   * Updates the `EndFile`, which tells the next agent that the service has ended. With
+   * `restart.when: never`, the file is already written while the service runs, because the service may
+   * end while no agent runs.
+   */
   #noteEnd(): void {
     const { spec, state } = this
     if (!mayEnd(spec.restart)) return
@@ -468,7 +490,10 @@ export class Service implements ManagedService {
     this.#deps.onChange(this.status)
   }
 
-  /** Saves the record for the next agent, which completes a replacement like a restart. */
+  /**
+   * Saves the record for the next agent. A pending replacement is saved as `mustRestart`, so the next
+   * agent completes it as a restart.
+   */
   #saveRecord(): void {
     const mustRestart = this.mustRestart || this.replaceCause !== undefined
     this.#runtime.saveRecord({ wasReady: this.wasReady, mustRestart })

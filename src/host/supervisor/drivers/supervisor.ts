@@ -50,9 +50,15 @@ const PULL_RETRY_MS = 5_000
 const NO_IMAGE = 'the old instance keeps running, because there is no image for a new one; trying again'
 /** Maximum wait for the containers that an earlier agent has started. */
 const ENGINE_MS_MAX = 5_000
-/** Maximum time that an instance near its `mem_limit` waits for a server of another host. */
+/**
+ * The longest time that an instance near its `mem_limit` waits for its pool's disruption budget before
+ * it stops.
+ */
 const LEAK_BUDGET_WAIT_MS = 60_000
-/** The time in which a process that does not hang answers its `ready` page. */
+/**
+ * The timeout of `answersReadyProbe`. A process that does not answer within this time is considered
+ * hung.
+ */
 const ANSWER_MS = 3_000
 /** Maximum wait for the previous agent, which may still be stopping. */
 const LOCK_WAIT_MS = 2000
@@ -103,7 +109,7 @@ export class Supervisor implements AsyncDisposable {
   readonly #stoppedOwners = new Set<Owner>()
   /** The instances, by `Service.key`. */
   readonly #services = new Map<string, Service>()
-  /** The commands `release` that run, by the name of their service. */
+  /** The running `release` commands, by the name of their service. */
   readonly #releases = new Map<string, ReleaseRun>()
   readonly #changes: Listeners<ServiceStatus>
   readonly #output: Listeners<{ readonly name: string; readonly owner: Owner; readonly line: string }>
@@ -138,7 +144,10 @@ export class Supervisor implements AsyncDisposable {
     return [...this.#services.values()].map(service => service.status)
   }
 
-  /** Returns the last list of `setServices`. It has the template of a service with `scale`, not the replicas. */
+  /**
+   * Returns the list that was last passed to `setServices`. For a service with `scale`, it contains the
+   * template, not the replicas.
+   */
   wanted(owner: Owner): readonly ServiceSpec[] {
     return this.#wanted.configured(owner)
   }
@@ -233,7 +242,10 @@ export class Supervisor implements AsyncDisposable {
       if (replicaNumber(service, replica.spec.name) !== undefined) replica.hurry()
   }
 
-  /** Hurries the oldest surplus replicas, until this host has at most `max` replicas that may stay long. */
+  /**
+   * Ends the grace periods of a service's oldest surplus replicas, until the wanted replicas and the
+   * replicas in a grace period are together at most `max`.
+   */
   hurryAbove(service: string, max: number): void {
     const isOwn = (name: string) => replicaNumber(service, name) !== undefined
     const capacity = Math.max(0, max - this.#wanted.replicaNames(service).length)
@@ -247,16 +259,19 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Lets the removed services stop.
-   * If the configuration gains or loses a service with `scale`, removed services keep running until this
-   * call. Their successors may start on other hosts, which the supervisor does not see.
+   * Allows services that were removed from the configuration to stop. When the configuration gains or
+   * loses a service with `scale`, they keep running until this call. The reason is that their successors
+   * may start on other hosts, which the supervisor cannot see.
    */
   allowRemoving(): void {
     if (this.#wanted.keepsRemoved) this.#schedule()
     this.#wanted.keepsRemoved = false
   }
 
-  /** Gets a service's image, unless the engine has it. @throws EngineError, EngineUnreachableError */
+  /**
+   * Pulls a service's image if the engine lacks it, or if `isAlwaysPulled` is true.
+   * @throws EngineError, EngineUnreachableError
+   */
   async pullImageOf({ image }: ServiceSpec, isAlwaysPulled = false): Promise<void> {
     if (image !== undefined)
       await pullImage(this.#runtimes.engine, image, isAlwaysPulled, this.#ended.signal)
@@ -290,8 +305,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Replaces a ready instance that is not well, in the same steps as `restart`. The successor is what a
-   * crash would start. `mayReplace` decides whether that happens now.
+   * Replaces a ready instance that is unhealthy, in the same steps as `restart`. As after a crash, no
+   * newer image is pulled for the successor. `mayReplace` decides whether the replacement happens now.
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
@@ -306,7 +321,10 @@ export class Supervisor implements AsyncDisposable {
     return true
   }
 
-  /** True if the instance answers its page `ready.http`, or else `/`, now, with any status. An open port is no answer. */
+  /**
+   * True if the instance answers an HTTP request for `ready.http` (default `/`) now, with any status. An
+   * open port alone is not enough.
+   */
   async answersReadyProbe(instanceId: string): Promise<boolean> {
     const target = this.#withInstance(instanceId)?.readinessTarget
     if (target === undefined) return false
@@ -315,8 +333,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Lets an instance keep running with its old settings, until a restart or the next change.
-   * Call it directly after `setServices`, without a wait.
+   * Lets an instance keep running with its old settings, until a restart or the next change. Call it
+   * right after calling `setServices`, before any `await`.
    */
   deferChange(name: string): void {
     for (const service of this.#named(name))
@@ -347,7 +365,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * If new services have failed, returns them and the outdated services that wait for them.
+   * Returns the configuration change that is blocked, if there is one: the new services that have
+   * failed, and the outdated services that keep running because of that.
    */
   blockedChange():
     | { readonly outdated: readonly string[]; readonly failed: readonly ServiceStatus[] }
@@ -451,7 +470,10 @@ export class Supervisor implements AsyncDisposable {
     return this.#closing !== undefined || this.#stoppedOwners.has(owner)
   }
 
-  /** @param specs by the keys of the new services */
+  /**
+   * Creates services, adopts their running instances, and starts the others.
+   * @param specs maps the key of each new service to its specification
+   */
   async #add(
     specs: ReadonlyMap<string, ServiceSpec>,
     owner: Owner,
@@ -496,7 +518,10 @@ export class Supervisor implements AsyncDisposable {
     this.#reconcile()
   }
 
-  /** Removes duplicate instances. An earlier agent may have recorded two instances of a service, of which at least one has ended. */
+  /**
+   * Removes an instance that has ended if another instance has the same name. An earlier agent may have
+   * recorded two instances during a replacement.
+   */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {
       const others = this.#othersOf(service)

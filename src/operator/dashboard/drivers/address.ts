@@ -1,4 +1,7 @@
-/** The part of the address after `#`: `code` is a link's code, `at` a Unix time in ms, and the rest a `PagePlace`. */
+/**
+ * Reads and writes the URL's fragment (after `#`). `code` is the one-time code of a login link. `at` is
+ * the time to show, as Unix time in ms. The other parameters are a `PagePlace`.
+ */
 import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
 import { type AgentError, ask, logIn } from './agent.ts'
@@ -6,7 +9,9 @@ import { type AgentError, ask, logIn } from './agent.ts'
 /** The shortest pause between two requests while somebody drags the slider. */
 const ASK_PAUSE_MS = 120
 
-/** Resolves when the page has its key, or knows that it has none. */
+/**
+ * Reads the URL's fragment now, and after each change. Resolves when the login has succeeded or failed.
+ */
 export async function followAddress(): Promise<void> {
   addEventListener('hashchange', () => void readAddress())
   await readAddress()
@@ -33,7 +38,7 @@ export function followPast(): void {
   })
 }
 
-/** Returns the address of a place, at the time that is shown. */
+/** Returns the link to a view of the page. The link keeps the time that the user has chosen. */
 export function linkTo({ site, view }: PagePlace): string {
   const words = Object.entries({ site, view, at: wantedMs.value }).filter(
     ([, value]) => value !== undefined,

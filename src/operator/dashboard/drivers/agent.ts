@@ -1,4 +1,4 @@
-/** Requests to the agent, and the key for them. */
+/** Sends requests to the agent, and stores the login key that authorizes them. */
 import { effect } from '@preact/signals'
 import type { AnswerOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
@@ -17,7 +17,7 @@ export class AgentError extends Error {
   }
 }
 
-/** Exchanges the code of a link for a key. Without a good code, an earlier key is used. */
+/** Exchanges the one-time code of a login link for a key. Without a valid code, uses the stored key. */
 export async function logIn(code: string | null): Promise<void> {
   let problem = ''
   if (code !== null)
@@ -34,7 +34,10 @@ export async function logIn(code: string | null): Promise<void> {
   refusal.value = stored === null ? problem : undefined
 }
 
-/** @throws AgentError if the agent refuses. Status 0: it does not answer. */
+/**
+ * Sends a request to the agent, with the login key.
+ * @throws AgentError if the agent answers with an error. Its status is 0 if the agent does not answer
+ */
 export async function request(path: string, init: RequestInit = {}): Promise<Response> {
   const used = login.peek()
   const headers = { authorization: `Bearer ${used?.key}` }
@@ -61,12 +64,15 @@ export async function ask<E extends EndpointFor<'viewer' | 'link'>>(
   return parse(await (await request(path, { ...init, method })).text())
 }
 
-/** Reads JSON from the agent. All texts pass here, so no view has to clean them. */
+/** Parses JSON from the agent, and makes each string safe to show. So no view has to clean strings. */
 export function parse<T>(json: string): T {
   return JSON.parse(json, (_key, value) => (typeof value === 'string' ? printable(value) : value)) as T
 }
 
-/** Runs `step` again and again, with a pause between. @returns a function that ends this */
+/**
+ * Runs `step` in a loop, with a pause after each run.
+ * @returns a function that stops the loop
+ */
 export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
   const ended = new AbortController()
   void (async () => {
@@ -82,7 +88,10 @@ export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<v
 export const repeatWhileVisible: typeof repeat = (pauseMs, step) =>
   effect(() => (isVisible.value ? repeat(pauseMs, step) : undefined))
 
-/** An operator's key ends with the tab. A viewer's key stays, for a screen on the wall. */
+/**
+ * Chooses where a login key is stored. An operator's key is deleted when the tab closes. A viewer's key
+ * is kept, so that a wall display stays logged in.
+ */
 function storageOf(role: Login['role'] | undefined): Storage {
   return role === 'viewer' ? localStorage : sessionStorage
 }

@@ -1,4 +1,7 @@
-/** Muted faults stay in this browser. The agent does not know of them, so `notify` and other people miss nothing. */
+/**
+ * Stores the muted faults in this browser only. So a mute affects neither the command `notify` nor other
+ * users.
+ */
 import { mutes, nowMs } from '../state.ts'
 import { DAY_MS } from '../words.ts'
 
@@ -13,7 +16,7 @@ export function followMutes(): void {
   read()
 }
 
-/** Mutes a fault for a day, or ends that. */
+/** Mutes a fault for a day. With `isOn` false, unmutes the fault. */
 export function setMute(title: string, isOn: boolean): void {
   const others = Object.entries(mutes.value).filter(([other]) => other !== title)
   const all = isOn ? [...others, [title, nowMs.value + DAY_MS] as const] : others

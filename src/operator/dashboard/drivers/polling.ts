@@ -1,4 +1,4 @@
-/** Answers that the stream does not bring. The page asks for them again and again while it shows them. */
+/** Polls the agent for data that the event stream does not include, while the page shows that data. */
 import { effect, useSignal } from '@preact/signals'
 import { useEffect } from 'preact/hooks'
 import type { AnswerOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
@@ -6,7 +6,9 @@ import { hasManySites } from '../sites.ts'
 import { charts, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
 
-/** The pause between two requests about a range. Each one makes the agent ask all balancers. */
+/**
+ * The polling interval for each time range of the charts. Each poll makes the agent ask all balancers.
+ */
 export const RANGE_POLL_MS: Readonly<Record<Range, number>> = {
   '10m': 4_000,
   '1h': 10_000,
@@ -36,7 +38,10 @@ export function followCharts(): void {
   })
 }
 
-/** Returns the newest answer, or its error. Neither while the first one is on its way, or without a `query`. */
+/**
+ * Polls an endpoint, and returns the newest answer or error. The result is empty until the first poll
+ * ends, and while `query` is undefined.
+ */
 export function useAnswer<E extends EndpointFor<'viewer'>>(
   endpoint: E,
   query: ClientRequestOf<E> | undefined,

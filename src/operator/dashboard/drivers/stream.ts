@@ -17,14 +17,17 @@ import {
 import { AgentError, ask, parse, repeat, request } from './agent.ts'
 
 const RETRY_MS = 400
-/** The agent sends something at least each two seconds. */
+/**
+ * After this time without data, the page shows that contact is lost. The agent sends data at least every
+ * two seconds.
+ */
 const SILENCE_MS_MAX = 3_000
 /** The time without data after which the stream is given up, because the connection itself may be dead. */
 const GIVE_UP_MS = 10_000
 const HIDDEN_POLL_MS = 5_000
 const SECONDS_MAX = 600
 
-/** Reads the stream. A hidden tab only asks now and then, so that its title stays true. */
+/** Follows the agent's event stream. A hidden tab polls instead, to keep its title up to date. */
 export function followAgent(): void {
   effect(() => {
     if (login.value === undefined) return undefined
@@ -42,7 +45,10 @@ async function readOnce(ended: AbortSignal): Promise<void> {
   batch(() => takeEvent({ event: 'report', data }))
 }
 
-/** Reads by `fetch`, because `EventSource` cannot send the key. @throws when the stream ends */
+/**
+ * Reads the agent's event stream. Uses `fetch`, because `EventSource` cannot send the login key.
+ * @throws when the stream ends
+ */
 async function readStream(ended: AbortSignal): Promise<never> {
   const dead = new AbortController()
   const signal = AbortSignal.any([ended, dead.signal])

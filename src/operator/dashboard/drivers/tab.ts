@@ -7,7 +7,7 @@ import { isDark, isVisible, liveReport } from '../state.ts'
 
 const THEME = 'muster-theme'
 
-/** The shapes differ, too, for people who do not see the colours. */
+/** The tab's icon for each status. Each icon has its own shape, for colour-blind users. */
 const ICONS: Record<Status, string> = {
   ok: '<circle cx="8" cy="8" r="6" fill="#3a86bf"/>',
   degraded: '<path d="M8 1l8 14H0z" fill="#e08a1e"/>',
@@ -16,7 +16,7 @@ const ICONS: Record<Status, string> = {
   unknown: '<circle cx="8" cy="8" r="5.5" fill="none" stroke="#888" stroke-width="2"/>',
 }
 
-/** Keeps `isVisible` up to date while the user changes tabs. */
+/** Keeps `isVisible`, the colour theme, and the tab's title and icon up to date. */
 export function followTab(): void {
   const look = () => (isVisible.value = !document.hidden)
   document.addEventListener('visibilitychange', look)

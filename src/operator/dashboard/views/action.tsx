@@ -8,17 +8,20 @@ import { sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
 interface Props extends Omit<ReportAction, 'path'> {
-  /** A function is called at each click. */
+  /** The path of the request. If it is a function, each click calls it to get a new path. */
   readonly path: string | (() => string)
   /** The message after a success. Needed only if the page does not show the result. */
   readonly done?: string
-  /** Says what will happen. The action then needs a second click. */
+  /** A confirmation text that says what will happen. If it is set, the action needs a second click. */
   readonly question?: string
-  /** Asks for a reason first. If a guard refuses, the operator can give another one and go on. */
+  /**
+   * True to ask the operator for a reason first. If a safety check of the agent refuses the action, the
+   * operator can force it by entering a reason again.
+   */
   readonly takesReason?: boolean
 }
 
-/** A button with its command. Viewers see only the command. */
+/** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
 export function Action({ label, command, method, path, done = '', question, takesReason }: Props) {
   const state = useSignal<{ command?: string; text?: string; status?: number; isAsking?: boolean }>({})
   const isBusy = useSignal(false)
@@ -77,7 +80,10 @@ interface FormProps {
   readonly run: (reason: string) => void
 }
 
-/** A reason against a guard is typed anew, so that a second Enter forces nothing. */
+/**
+ * The form that confirms an action. To force a refused action, the operator must type a reason again. So
+ * pressing Enter twice forces nothing.
+ */
 function Form({ label, command, reason, run }: FormProps) {
   const typed = useSignal('')
   const input = useRef<HTMLInputElement>(null)

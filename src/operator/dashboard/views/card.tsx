@@ -20,12 +20,16 @@ interface Subject {
 }
 
 const HOST_POLL_MS = 3_000
-/** Matches wide screens. On narrower ones, the card covers the page. The same number is in page.css. */
+/**
+ * Matches wide screens. On narrower screens, the card covers the page. page.css has the same breakpoint.
+ */
 const WIDE = matchMedia('(min-width: 1201px)')
 const isWide = signal(WIDE.matches)
 WIDE.addEventListener('change', () => (isWide.value = WIDE.matches))
 
-/** The element that gets the focus back. Undefined if the card has opened by itself. */
+/**
+ * The element that gets the focus back when the card closes. Undefined if the card opened automatically.
+ */
 let opener: Element | undefined
 
 export const openServer = computed((): Subject | undefined => {
@@ -109,7 +113,10 @@ export function Card({ server, pool }: Subject) {
   )
 }
 
-/** The parts that need the server's own agent. */
+/**
+ * Shows the parts of the card that only the live page has: buttons, resources and log. Most of their
+ * data comes from the agent on the server's host.
+ */
 function LiveParts({ server, pool }: Subject) {
   const node = server.unreachable === undefined ? server.member : undefined
   const { answer: host, error } = useAnswer(
@@ -190,7 +197,10 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   )
 }
 
-/** Others have started the container, so its log and its restart are Docker's. */
+/**
+ * Shows the Docker commands for a container's log and restart. Muster did not start the container, so it
+ * has no buttons for these.
+ */
 function EngineCommands({ name, host }: ReportContainer) {
   return (
     <>

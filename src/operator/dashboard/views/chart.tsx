@@ -1,4 +1,6 @@
-/** A chart with a scale. The pointer, a finger or the arrow keys choose a time, and all charts show it. */
+/**
+ * A chart over time. The user picks a time by mouse, touch or arrow keys, and all charts mark that time.
+ */
 import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, MINUTE_MS, past, place, range, report } from '../state.ts'
@@ -11,11 +13,14 @@ interface Props {
   /** The first line is the main one. */
   readonly lines: readonly ChartLine[]
   readonly format: (value: number) => string
-  /** The class for values that are a fault. They are drawn as bars. Empty for other values. */
+  /**
+   * The CSS class for a metric that shows a fault, such as failed requests. Such a metric is drawn as
+   * bars. Empty for all other metrics.
+   */
   readonly tone: string
 }
 
-/** The size of the picture in its own units. */
+/** The size of the SVG `viewBox`. */
 const [WIDTH, HEIGHT] = [1000, 100]
 
 /** The time that somebody points at. */
@@ -29,7 +34,7 @@ const span = computed(() => {
   return { fromMs: Math.max(fromMs, Math.min(firstMs, untilMs - MINUTE_MS)), untilMs }
 })
 
-/** The step that somebody points at. It has no `point` in a gap. */
+/** The data point under the pointer, and its time as text. `point` is undefined in a gap of the data. */
 export const pointed = computed(() => {
   const [atMs, series] = [pointedMs.value, charts.value.answer?.series]
   if (atMs === undefined || series === undefined) return undefined
@@ -37,7 +42,10 @@ export const pointed = computed(() => {
   return { point, time: moment(point?.atMs ?? atMs, hasDays()) }
 })
 
-/** The scale begins at 0, so that noise looks small. The dotted mark is the start of the fault. */
+/**
+ * Draws a chart. The y-axis begins at 0, so that noise looks small. A dotted line marks the start of the
+ * fault.
+ */
 export function Chart({ title, lines, format, tone }: Props) {
   const { points = [], stepMs = 1 } = charts.value.answer?.series ?? {}
   const { fromMs, untilMs } = span.value
@@ -145,7 +153,7 @@ function within(atMs: number): number {
   return Math.round(Math.min(span.value.untilMs - 1, Math.max(span.value.fromMs, atMs)))
 }
 
-/** Splits the points at each step without a value. */
+/** Splits the points into unbroken runs. A run ends at each time step that has no value for `line`. */
 function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number): MetricPoint[][] {
   const runs: MetricPoint[][] = []
   for (const point of points.filter(point => point[line] !== undefined)) {
@@ -156,7 +164,10 @@ function runsIn(points: readonly MetricPoint[], line: ChartLine, stepMs: number)
   return runs
 }
 
-/** Returns the times of which nothing is known. The newest two steps may only be late. */
+/**
+ * Returns the time spans without data. The newest two steps are no gap, because their data may still
+ * come.
+ */
 function gapsIn(points: readonly MetricPoint[], stepMs: number): (readonly [number, number])[] {
   const { fromMs, untilMs } = span.value
   const starts = [...points.map(({ atMs }) => atMs), untilMs - 2 * stepMs]

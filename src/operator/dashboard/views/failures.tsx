@@ -8,13 +8,16 @@ import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { useFirst } from './lists.tsx'
 
 const ROWS_SHOWN = 5
-/** Requests whose last one is older get no colour. */
+/** A failure's status is highlighted for this long after its last occurrence. */
 const NEW_MS = 15_000
 
 /** Failed requests that differ only in their server. */
 type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string[] }
 
-/** @param pool undefined: of all sites */
+/**
+ * Shows the tables of failed and of slow requests.
+ * @param pool undefined shows the requests of all sites
+ */
 export function Failures({ pool }: { pool: string | undefined }) {
   const query = past.value ? undefined : { range: range.value, pool }
   const { answer, error } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS[range.value])
@@ -156,7 +159,7 @@ function serversText(names: readonly string[], countMax: number): string {
   return names.length === 0 ? 'none' : `${names.slice(0, countMax).join(', ')}${more}`
 }
 
-/** The most frequent kind is first. */
+/** Merges failed requests that differ only in their server. The most frequent kind comes first. */
 function kindsOf(list: FailureList | undefined): Kind[] {
   const kinds = new Map<string, Kind>()
   for (const { server, ...failed } of list?.requests ?? []) {

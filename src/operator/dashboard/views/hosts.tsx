@@ -84,7 +84,7 @@ export function Providers({ providers }: { providers: readonly ReportProvider[] 
   )
 }
 
-/** Shows who holds each shared address, and who could. */
+/** Shows which balancer holds each shared address, and which balancers could take it over. */
 export function SharedAddresses({ addresses }: { addresses: readonly ReportAddress[] }) {
   if (addresses.length === 0) return null
   return (

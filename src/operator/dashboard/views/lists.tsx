@@ -13,7 +13,9 @@ import { Text } from './text.tsx'
 const CHANGES_SHOWN = 5
 const ROUTES_SHOWN = 8
 const LABELS_SHOWN = 3
-/** `muster doctor` warns of a certificate from this time on, too. */
+/**
+ * A certificate is highlighted from this long before it expires. `muster doctor` uses the same limit.
+ */
 const CERTIFICATE_WARNING_MS = 14 * DAY_MS
 
 /** Lists the drains, restarts and deploys that run. */

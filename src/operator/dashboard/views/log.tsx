@@ -8,13 +8,16 @@ import { clock } from '../words.ts'
 
 const LINES_MAX = 60
 const PAUSE_MS = 500
-/** The agent shortens the line that it quotes, so only its start is compared. */
+/**
+ * The number of characters that are compared to find `errorLine` in the log. The agent shortens that
+ * line, so only its start can match.
+ */
 const QUOTE_CHARACTERS = 60
 
 interface Props {
   readonly node: string
   readonly service: string
-  /** The start of the process that runs now. */
+  /** The time at which the service's current process started. */
   readonly startedAtMs: number | undefined
   readonly errorLine: string | undefined
 }
@@ -68,7 +71,10 @@ export function Log({ node, service, startedAtMs, errorLine }: Props) {
   )
 }
 
-/** Asks only when somebody opens it, because the agent then sends requests to the server. */
+/**
+ * Shows the output of `muster why` for a server in a collapsed section. Loads it only when the user
+ * expands the section, because the agent then sends requests to the server.
+ */
 export function Evidence({ name }: { name: string }) {
   const text = useSignal('')
   const load = async () => {

@@ -1,4 +1,6 @@
-/** The way of the traffic: from the addresses through the balancer to the servers. */
+/**
+ * The traffic map. Bands show how requests flow from the addresses through the balancers to the servers.
+ */
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
@@ -18,7 +20,7 @@ import {
 import { amount } from '../words.ts'
 import { metricsOf, Pool, Workers } from './pool.tsx'
 
-/** The band of the busiest recent second has this width. It fits the balancer's box. */
+/** The width of a traffic band at the highest recent request rate. It fits the balancer's box. */
 const BAND_PX = 50
 
 /** The ends of the bands, in pixels from the corner of the map. */
@@ -116,8 +118,9 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
 }
 
 /**
- * The width of a band is requests a second, and its failed part has the colour of trouble. Waiting requests widen
- * only the bands to the balancers. Each balancer is drawn with its share of all requests.
+ * Draws the traffic as bands. The width of a band shows the request rate, and the failed share has a
+ * warning colour. Waiting requests widen only the bands that lead to the balancers. Each balancer is
+ * drawn with its share of all requests.
  */
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
@@ -182,7 +185,7 @@ function line(from: Box, to: Box): string {
   return `M${from.right} ${from.y}C${middle} ${from.y} ${middle} ${to.y} ${to.left} ${to.y}`
 }
 
-/** The points are the ends of the band's upper edge. */
+/** Returns the SVG path of a curved band. The two points are the ends of its upper edge. */
 function band([x1, y1]: Point, [x2, y2]: Point, width: number): string {
   const middle = (x1 + x2) / 2
   const curve = (from: number, x: number, to: number) => `C${middle} ${from} ${middle} ${to} ${x} ${to}`

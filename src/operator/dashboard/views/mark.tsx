@@ -2,7 +2,7 @@ import type { ReportServer } from '../../../cluster/api/index.ts'
 
 const HALF = 'M8 2.7a5.3 5.3 0 1 0 0 10.6A5.3 5.3 0 0 0 8 2.7zm0 1.5a3.8 3.8 0 0 1 0 7.6z'
 
-/** Each state has a shape of its own, so that the page works without colours. */
+/** The SVG path for each state. The shapes differ, so that the page works without colours. */
 export const SHAPES = {
   ready: 'M8 3a5 5 0 1 0 0 10A5 5 0 0 0 8 3z',
   drained: HALF,

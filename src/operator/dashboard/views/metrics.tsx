@@ -1,4 +1,6 @@
-/** The four metrics of all sites, or of the open one, each with its chart. */
+/**
+ * Shows the four traffic metrics, each with a chart. They cover all sites, or only the selected site.
+ */
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
 import type { Range } from '../../../cluster/api/index.ts'
@@ -14,7 +16,9 @@ import { Mark } from './mark.tsx'
 const rate = (value: number): [string, string] => [amount(value), '/s']
 const count = (value: number): [string, string] => [amount(value), '']
 
-/** Shows the metrics of the traffic. While somebody points at a chart, they are those of that time. */
+/**
+ * Shows the current traffic metrics. While the user points at a chart, shows the values at that time.
+ */
 export function Metrics() {
   const site = openSite.value
   const now = site ? metricsOfPool(site.pool.name) : traffic.value?.total
@@ -61,7 +65,9 @@ export function Metrics() {
   )
 }
 
-/** Says whose metrics these are, and what they lack. */
+/**
+ * Shows which site and which balancers the metrics cover, which data is missing, and the range buttons.
+ */
 function Heading() {
   const site = openSite.value
   const { balancers = [] } = report.value ?? {}
@@ -122,7 +128,7 @@ interface MetricProps {
   readonly parts: (value: number) => [number: string, unit: string]
   /** True if each value above 0 is a fault. */
   readonly isBad?: boolean
-  /** Stands beside the time that somebody points at. */
+  /** Extra text that is shown beside the time while the user points at the chart. */
   readonly more?: string | undefined
   readonly children: ComponentChildren
 }
@@ -169,7 +175,10 @@ function waitingText(): string {
   return inRange(most > 0 ? `up to ${amount(most)}` : 'none')
 }
 
-/** Adds the time that was measured. It is shorter than the range if that has gaps. */
+/**
+ * Appends the measured period to a text, as in `none in 10 min`. If the data has gaps, that period is
+ * shorter than the chosen range.
+ */
 function inRange(text: string): string {
   const { answer } = charts.value
   if (answer === undefined || past.value) return ''

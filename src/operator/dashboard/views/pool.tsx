@@ -7,7 +7,10 @@ import { amount, timeParts } from '../words.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, shapeOf } from './mark.tsx'
 
-/** A larger pool has a row for each server that needs a look, and a dot for each of the others. */
+/**
+ * The maximum number of server rows of a pool, in each view. In a larger pool, only the servers that
+ * need attention or take no traffic get a row. The other servers are shown as dots.
+ */
 const ROWS_MAX = { overview: 6, site: 16 }
 
 export function Pool({ site }: { site: Site }) {
@@ -101,7 +104,7 @@ export function Row({ server }: { server: ReportServer }) {
   )
 }
 
-/** All dots are one stop for the Tab key. The arrow keys move between them. */
+/** Shows servers as dots. The whole group is one tab stop, and the arrow keys move between the dots. */
 function Dots({ servers }: { servers: readonly ReportServer[] }) {
   const move = (event: KeyboardEvent) => {
     const { nextElementSibling: next, previousElementSibling: previous } = event.target as Element

@@ -1,4 +1,7 @@
-/** Many sites: those in trouble are first and open, and each of the others has one row. */
+/**
+ * The overview for many sites. Sites in trouble come first and are expanded. Each other site has one
+ * row.
+ */
 import type { HealthReport, ReportPool } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatCount, shellQuote } from '../../../base/tools/format.ts'
@@ -15,9 +18,9 @@ import { Row, Time, unusualOf, Workers } from './pool.tsx'
 
 /** The number of servers, and of kinds of failed requests, that an open site shows. */
 const SHOWN = { servers: 2, foundServers: 8, failures: 2 }
-/** A search opens the sites that it finds, if they are at most this many. */
+/** The sites that a search finds are expanded if there are at most this many. */
 const FOUND_OPEN_MAX = 4
-/** A site with more servers has their number, and no dots. */
+/** A site's row shows up to this many servers as dots. With more servers, it shows only their number. */
 const DOTS_MAX = 8
 
 export function SiteList({ report }: { report: HealthReport }) {
@@ -162,7 +165,10 @@ function SiteRow({ site: { pool, level, state, isServing } }: { site: Site }) {
   )
 }
 
-/** Offers a deploy of each service that one of the pool's hosts runs in it. */
+/**
+ * Shows a "Restart all" button for each service of the pool. The services are read from one of its
+ * hosts.
+ */
 export function RestartAll({ pool: { name, servers } }: { pool: ReportPool }) {
   const node = servers.find(server => server.member && !server.unreachable && !server.container)?.member
   const { answer } = useAnswer('GET /v1/status', node && isLive.value ? { node } : undefined, MINUTE_MS)

@@ -11,9 +11,15 @@ import { Command, Text } from './text.tsx'
 
 /** The number of alerts that are shown. More are folded, so that the rest of the page stays in sight. */
 const ALERTS_SHOWN = 3
-/** The length limit for each half of the summary. A long name must not push the half about users out of sight. */
+/**
+ * The length limit for each half of the summary: the title, and the impact on users. A long name in the
+ * title must not push the impact out of sight.
+ */
 const HALF_CHARACTERS_MAX = 140
-/** The length up to which the summary has large type. A longer one gets smaller type, so that it stays on one line. */
+/**
+ * A summary up to this length uses the large font. A longer summary uses a smaller font, to fit one
+ * line.
+ */
 const LARGE_CHARACTERS_MAX = 60
 
 export function Summary() {
@@ -59,7 +65,7 @@ export function Summary() {
   )
 }
 
-/** Takes the colour from a known fault for a day. Its words stay on the page. */
+/** The button that mutes a known fault for a day. A muted fault loses its colour, but its text stays. */
 function Mute({ title }: { title: string }) {
   if (!mayMute.value) return null
   const untilMs = isMuted(title) ? mutes.value[title] : undefined
@@ -75,7 +81,10 @@ function Mute({ title }: { title: string }) {
   )
 }
 
-/** Lists the alerts that the summary is not about, and that no open site or refusal shows. */
+/**
+ * Lists the alerts that are not already shown elsewhere: in the summary, in an expanded site, or in the
+ * list of refused containers.
+ */
 function OtherAlerts({ report: { alerts } }: { report: HealthReport }) {
   const isOverview = !place.value.site && !place.value.view
   const shownIds = (isOverview && hasManySites.value ? troubledSites.value : []).flatMap(({ pool }) =>

@@ -5,18 +5,21 @@ import { clock } from '../words.ts'
 import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26
-/** The track shows an hour. A young site gets a shorter one, or all its past would be one spot. */
+/**
+ * Shorter time spans for the slider, which normally covers an hour. A new site uses them, because its
+ * whole history would otherwise be one small spot.
+ */
 const SCALES = [
   { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },
   { spanMs: 20 * MINUTE_MS, tickMs: 5 * MINUTE_MS },
 ]
 const WHOLE = { spanMs: HOUR_MS, tickMs: 10 * MINUTE_MS }
-/** Only one mark is drawn within this share of the track. */
+/** The minimum distance between two marks of changes, as a share of the slider's width. */
 const MARK_SHARE = innerWidth < 760 ? 0.06 : 0.03
-/** Samples that are further apart have a gap between them: no agent ran. */
+/** Samples that are this far apart are drawn with a gap between them, because no agent ran then. */
 const GAP_MS = 30_000
 
-/** The picture moves only each ten seconds. */
+/** The time at the right edge. It is rounded, so that the picture moves only every ten seconds. */
 const endMs = computed(() => Math.ceil(nowMs.value / 10_000) * 10_000)
 const scale = computed(() => {
   const oldest = [hour.value[0], liveReport.value?.changes.at(-1)].map(

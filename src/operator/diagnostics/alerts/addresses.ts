@@ -1,4 +1,7 @@
-/** Finds what a question about a shared address, or about a balancer that shares one, must show. */
+/**
+ * Finds the shared addresses and their problems for `muster why`, when it is asked about such an address
+ * or about one of its balancers.
+ */
 import type { AddressReport } from '../../../cluster/api/index.ts'
 import { ipFromBytes, ipToBytes } from '../../../base/tools/index.ts'
 import type { AddressProblem } from '../../../balancer/vip/index.ts'

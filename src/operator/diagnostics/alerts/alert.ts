@@ -16,22 +16,25 @@ import { isStartingContainer } from './types/containers.ts'
 import { whyCommand } from './types/parts.ts'
 import { ALERT_TYPES, type Code, type FieldsOf, type FoundCode } from './types/table.ts'
 
-/** Something that holds now for a server, a service, a pool or a node. */
+/** A condition that is currently true for a server, a service, a pool or a node. */
 export interface Alert {
   readonly code: Code
-  /** The name that `muster why` takes. */
+  /** The name of the thing that the alert is about, as `muster why` accepts it. */
   readonly subject: string
   readonly level: Level
-  /** The facts that its words need. Only `type` knows their shape. */
+  /** The values that are put into the alert's texts. Only `type` knows their shape. */
   readonly fields: unknown
   readonly type: AlertType<unknown>
-  /** Stays the same while its subject has any alert: a server hangs, then its host fails. Equal on all hosts. */
+  /**
+   * Identifies the alert, and is equal on all hosts. A server keeps the same id when its problem
+   * changes, for example when it hangs and then its host fails.
+   */
   readonly id: string
-  /** The subject in a title, such as `shop.example.org` for a pool of labels. */
+  /** The display name of the subject, such as `shop.example.org` for a pool that labels have made. */
   readonly name: string
-  /** The pools whose requests it can explain. */
+  /** The pools whose failed or waiting requests this alert can explain. */
   readonly pools: readonly string[]
-  /** Defined for an alert about a server, its member or its service. */
+  /** The facts about the server. Defined only for an alert about a server, its member or its service. */
   readonly about?: Case | undefined
   /** The alert that explains the state of a pool. */
   readonly root?: Alert | undefined
@@ -56,23 +59,29 @@ export function makeCaseAlert<C extends FoundCode>(code: C, fields: FieldsOf<C>,
   return { ...alert, about, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
 }
 
-/** Completes an alert that a part of this agent has raised. */
+/** Makes a full `Alert` from the code and fields that another module of this agent has raised. */
 export function fromRaised(raised: RaisedAlert, facts: Facts): Alert {
   const pools = 'pool' in raised && raised.pool !== undefined ? [raised.pool] : []
   return alertOf(raised.code, { node: facts.node, ...raised, facts }, facts, pools)
 }
 
-/** Completes an error that another agent has found. */
+/** Makes a full `Alert` from an error that another agent has reported. */
 export function fromReported(reported: ReportedAlert, facts: Facts): Alert {
   return { ...makeAlert('reported', { ...reported, facts, name: reported.subject }), id: reported.id }
 }
 
-/** Returns the other agent's record of an alert. Undefined if this agent has found the alert. */
+/**
+ * Returns the alert as another agent has reported it. Undefined if this agent has found the alert
+ * itself.
+ */
 export function reportedIn({ code, fields }: Alert): ReportedAlert | undefined {
   return code === 'reported' ? (fields as ReportedAlert) : undefined
 }
 
-/** Returns the code for programs. An alert of another agent keeps its own code. */
+/**
+ * Returns the alert's code for the API and scripts. For an alert that another agent has reported, this
+ * is the original code, not `reported`.
+ */
 export function codeOf(alert: Alert): string {
   return reportedIn(alert)?.code ?? alert.code
 }
@@ -82,14 +91,14 @@ export function sentenceOf({ type, fields }: Alert): string {
   return valueFor(type.sentence, fields)
 }
 
-/** True for a start that has not taken long so far. */
+/** True if the alert only says that a service, replica or container is starting, and is not overdue. */
 export function isStarting({ code, about }: Alert): boolean {
   if (about === undefined) return false
   if (code === 'container-out') return isStartingContainer(about)
   return code === 'replica-starting' || (code === 'not-ready' && isWithinStartTime(about))
 }
 
-/** Returns the words that stand around the subject's name in a summary. */
+/** Returns the alert's title: the text before and after the subject's name in a summary. */
 export function titleFor({ type, fields, name, subject }: Alert): Title {
   const title = valueFor(type.title, fields) ?? has('a problem')
   // A host name needs no word before it.
@@ -98,12 +107,14 @@ export function titleFor({ type, fields, name, subject }: Alert): Title {
     : title
 }
 
-/** Returns the impact on users. Undefined if the alert proves none by itself. */
+/** Returns the impact on users. Undefined if the alert alone does not prove that users are affected. */
 export function impactOf({ type, fields }: Alert): ProvenImpact | undefined {
   return valueFor(type.impact, fields)
 }
 
-/** Returns the cause as one sentence: a quote of the program if there is one. */
+/**
+ * Returns the cause as one sentence. If possible, the sentence quotes the failed program's own message.
+ */
 export function causeOf(alert: Alert): string {
   const root = rootOf(alert)
   return `${root.type.cause?.(root.fields) ?? capitalize(sentenceOf(root))}.`
@@ -138,7 +149,9 @@ function rootOf(alert: Alert): Alert {
   return (alert.code === 'pool-empty' && alert.root) || alert
 }
 
-/** A name at the start of a sentence keeps its case. */
+/**
+ * Capitalizes a sentence that begins with a known common word. A name such as `web-1` keeps its case.
+ */
 function capitalize(sentence: string): string {
   return sentence.replace(
     /^(the|this|that|an?|pool|site|container|balancer|somebody|no|all|for|in) /,

@@ -20,10 +20,16 @@ import {
 import type { PoolCase } from './types/pools.ts'
 import type { Code } from './types/table.ts'
 
-/** The codes that are routine: where replicas are scaled, many start, and many members have left. */
+/**
+ * The alert codes that the full list leaves out as routine. With autoscaling, for example, replicas
+ * start and members leave all the time.
+ */
 const ROUTINE: readonly Code[] = ['left', 'stands-by', 'replica-starting', 'pool-degraded']
 
-/** @returns all alerts, or with a search term those about it. Empty if nothing matches the search term */
+/**
+ * Returns all alerts. If the facts have a search term, returns only the alerts about that term. The list
+ * is empty if nothing matches the term.
+ */
 export function alertsOf(facts: Facts): Alert[] {
   // Among alerts of one level, those about servers in traffic come last.
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
@@ -49,7 +55,9 @@ export function replicaAlerts(facts: Facts, replicas: Replicas): Alert[] {
   }))
 }
 
-/** Finds servers that their pools lack, because the service is not ready. */
+/**
+ * Finds the servers that are missing from their pools, because their service or container is not ready.
+ */
 export function missingServers(cases: readonly Case[]): Case[] {
   return cases
     .filter(about => about.server === undefined)
@@ -60,7 +68,10 @@ export function missingServers(cases: readonly Case[]): Case[] {
     .filter(about => about.labeled?.reason !== undefined || caseAlerts(about)[0]?.level === 'error')
 }
 
-/** A good state or an event is listed only if it is the first alert. */
+/**
+ * Returns the alerts about one server. An alert with a level below `intended` (a good state or a past
+ * event) is kept only if it is the first alert.
+ */
 export function caseAlerts(about: Case): Alert[] {
   const found = applyRules(CASE_RULES, about)
   // One alert stands for all replicas of a lost host.
@@ -74,14 +85,20 @@ export function caseAlerts(about: Case): Alert[] {
   return alerts.filter((alert, index) => index === 0 || isAtLeast('intended', alert))
 }
 
-/** Makes the alert for a pool whose requests were hurt, if its server was back before any rule has seen it. */
+/**
+ * Makes a substitute alert for a pool whose requests have failed or waited. It is needed if the server
+ * recovered before any rule saw its fault.
+ */
 export function assumedAlert(facts: Facts, name: string, failed: number): Alert {
   if (failed > 0) return fromRaised({ code: 'requests-fail', pool: name, failed }, facts)
   const pool = { balancer: facts.node, name, ready: 0, servers: 0, minServers: 1 }
   return makeAlert('pool-empty', { facts, name, pool, hasMembers: true, cause: undefined }, [name])
 }
 
-/** Alerts about this node come first, because they can explain those about servers. */
+/**
+ * Lists the alerts for a question without a specific subject. Within a level, alerts about this node
+ * come first, because they can explain the alerts about servers.
+ */
 function allAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case[]): Alert[] {
   const node = { facts, name: facts.node }
   const raised = raisedAlerts(facts)
@@ -151,7 +168,10 @@ function environmentAlerts(facts: Facts): Alert[] {
   )
 }
 
-/** Finds the pools of a host name. A container that is refused says more than that the name has no site. */
+/**
+ * Returns the alerts of the pools that the searched host name leads to, and `no-site` for each route
+ * without a site. `no-site` is left out if a container is blocked, because that alert is more specific.
+ */
 function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly Alert[][]): Alert[][] {
   const routes = facts.routes ?? []
   const routed = ofPools.filter(({ subject }) => routes.some(({ pool }) => pool === subject))
@@ -164,7 +184,10 @@ function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly 
   ].map(alert => [alert])
 }
 
-/** The number and its reason come first, unless something is wrong. That sentence names a number set by hand. */
+/**
+ * Adds the alerts about replicas. The alert `replicas`, which gives their number and its reason, comes
+ * first, or second after an error. It also mentions a manual number, so `set-by-hand` is left out.
+ */
 function withReplicas(alerts: readonly Alert[], facts: Facts, replicas: Replicas): Alert[] {
   const all = [
     ...replicaAlerts(facts, replicas).filter(({ code }) => code !== 'set-by-hand'),
@@ -210,7 +233,7 @@ function poolAlert(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Alert
   return { ...alert, pools: [pool.name], root }
 }
 
-/** Returns the time since the newest change of a server. A server that is still leaving has left last. */
+/** Returns how long the alert's server has been out of traffic. 0 for a server that is still leaving. */
 function outForMs({ about }: Alert): number {
   if (about === undefined) return 0
   const { member, server, service, drain, facts } = about
@@ -228,7 +251,10 @@ function applyRules<Subject>(rules: readonly Rule<Subject>[], subject: Subject):
   return rules.flatMap(rule => rule(subject) ?? [])
 }
 
-/** `haproxy` means this node. The node's name means its services if it has any, else the node. */
+/**
+ * True if the search term refers to this node as a whole. That is so for `haproxy` on a balancer, and
+ * for the node's own name if no server and no service except HAProxy matches it.
+ */
 function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
   if (searchTerm === 'haproxy' && balancer !== undefined) return true
   return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
@@ -251,7 +277,7 @@ function worstFirst(groups: readonly (readonly Alert[])[]): Alert[] {
   return groups.toSorted((a, b) => rankOf(b) - rankOf(a)).flat()
 }
 
-/** Keeps one of equal alerts. Two agents, or two rules, can find the same. */
+/** Removes duplicate alerts. Two agents, or two rules, can find the same alert. */
 function withoutDuplicates(alerts: readonly Alert[]): Alert[] {
   const unique = groupBy(alerts, ({ code, subject, about, pools, fields }) => {
     const balancer = about?.server?.balancer ?? (fields as Partial<PoolCase>).pool?.balancer

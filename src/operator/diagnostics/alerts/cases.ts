@@ -1,4 +1,7 @@
-/** Groups facts into cases, and answers the questions about a case that rules and sentences share. */
+/**
+ * Groups the facts about each server into a `Case`. Also has the helpers that both the rules and the
+ * alert texts use to examine a case.
+ */
 import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
 import { isBalancer, poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
@@ -8,14 +11,14 @@ import type { DrainFacts, Facts, MemberFacts, ServerFacts, ServiceFacts } from '
 
 /** An event counts as recent for this long. */
 export const RECENT_MS = 10 * 60_000
-/** A server or member flaps from this many recent failures. */
+/** A server or member counts as flapping if it has at least this many recent failures. */
 export const FLAPS_MIN = 3
 /** Most applications are ready within this time. */
 const START_MS = 10_000
 /** Kinds of records that prove that a member, server or service existed. */
 const EXISTENCE_RECORD_KINDS: ReadonlySet<string> = new Set(['member', 'receipt', 'service'])
 
-/** The least fields of an alert that a rule finds. */
+/** The fields that every alert from a rule has. */
 export interface Named {
   /** All facts, not only those about the subject. */
   readonly facts: Facts
@@ -28,7 +31,7 @@ export interface Case extends Named {
   readonly server?: ServerFacts | undefined
   readonly member?: MemberFacts | undefined
   readonly service?: ServiceFacts | undefined
-  /** The requests that a container with labels wants. */
+  /** The container behind the server, with the routes that its labels ask for. */
   readonly labeled?: LabeledServerStatus | undefined
   /** An operator's drain that is not undone. */
   readonly drain?: DrainFacts | undefined
@@ -38,7 +41,10 @@ export interface Case extends Named {
 
 export type Part = Exclude<keyof Case, keyof Named>
 
-/** A case that is sure to have a part. The words of an alert get the part that its rule has found. */
+/**
+ * A `Case` in which the optional field `P` is defined. So an alert's text can use the field that its
+ * rule has checked.
+ */
 export type CaseWith<P extends Part> = Case & { readonly [Key in P]-?: NonNullable<Case[Key]> }
 
 export function hasPart<P extends Part>(about: Case, part: P): about is CaseWith<P> {
@@ -161,7 +167,10 @@ export function haproxyState({
   return status.startsWith('DOWN') ? 'down' : 'up'
 }
 
-/** Returns the report that the pool of a server in traffic answers nothing. Only its balancer has that. */
+/**
+ * Returns the `silent pool` detection (the pool answers no requests) for a server that is in traffic.
+ * Only the server's own balancer has this detection.
+ */
 export function silentPool({ facts, server }: Case) {
   if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
   const silent = facts.balancer?.detections.filter(report => report.detector === 'silent pool')
@@ -175,7 +184,9 @@ export function unknownPool({ facts: { pools }, member }: Case): string | undefi
   return endpoints.find(({ pool }) => !pools.some(({ name }) => name === pool))?.pool
 }
 
-/** True for a ready container of this host whose pool no balancer that has answered has. */
+/**
+ * True for a ready container of this host if its pool is unknown to all balancers that have answered.
+ */
 export function isUnknownContainer({ facts: { pools, balancer }, labeled }: Case): boolean {
   if (balancer !== undefined || labeled?.pool === undefined || labeled.reason !== undefined)
     return false
@@ -222,7 +233,10 @@ export function recentDrift({ facts }: Named) {
   return last !== undefined && last.agoMs <= RECENT_MS ? last : undefined
 }
 
-/** Returns the newest record that proves that the search term has named something. */
+/**
+ * Returns the newest event log record which proves that a member, server or service with the searched
+ * name has existed.
+ */
 export function lastProofOfExistence({ records }: Facts): HistoryRecord | undefined {
   return records.findLast(({ kind }) => EXISTENCE_RECORD_KINDS.has(kind))
 }
@@ -243,7 +257,10 @@ export function withoutBackup({ facts }: Named): AddressReport[] {
   return facts.addresses.filter(({ balancers }) => balancers.every(({ name }) => name === facts.node))
 }
 
-/** Returns the host of a container, or of another node's service without a pool. The name alone does not tell it. */
+/**
+ * Returns the host of a container, or of a service without a pool on another node. Their names do not
+ * include the host. Undefined for all other cases.
+ */
 export function hostOf({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
   return labeled?.container.host ?? (isRemoteWorker ? service?.node : undefined)

@@ -1,4 +1,7 @@
-/** The facts from which rules make alerts: those of this agent, and those that others have told it. Times are ages in ms. */
+/**
+ * The facts from which rules make alerts. They come from this agent and from other agents. Times are
+ * given as ages in ms.
+ */
 import type {
   AddressReport,
   DrainReport,
@@ -22,7 +25,7 @@ import type { ModuleAlert } from './types/raised.ts'
 /** A service, as the agent of its host sees it. */
 export type ServiceFacts = HostServiceFacts & {
   readonly node: string
-  /** The last lines of output, or those of a recent failure. Only of this host's services. */
+  /** The last lines of output, or the lines from a recent failure. Set only for this host's services. */
   readonly lines?: readonly string[]
 }
 
@@ -35,7 +38,7 @@ export type PoolFacts = HostPoolFacts & { readonly balancer: string }
 
 export type ServerFacts = HostServerFacts & {
   readonly balancer: string
-  /** The server's source. Only this node's own balancer knows it. */
+  /** Where the server is announced or listed. Set only for servers of this node's own balancer. */
   readonly source?: Source | undefined
 }
 
@@ -114,7 +117,10 @@ export interface Facts extends AgentFacts {
   readonly isAboutService: boolean
   readonly members: readonly MemberFacts[]
   readonly drains: readonly DrainFacts[]
-  /** The shared addresses. A node that is not a balancer has them only if the question may be about one. */
+  /**
+   * The shared addresses. A node that is not a balancer fetches them only if the search term is an IP
+   * address or a balancer's name.
+   */
   readonly addresses: readonly AddressReport[]
   /** All services and pools with `scale` in the ring. */
   readonly scaled: readonly Replicas[]
@@ -128,7 +134,7 @@ export interface Facts extends AgentFacts {
   readonly routes?: readonly { readonly route: string; readonly pool: string }[]
   /** The default pools that answer 404, because they have never been used. */
   readonly unusedPools?: readonly string[]
-  /** The names for people of the pools that labels have made. `titleOf` reads them. */
+  /** Maps each pool that labels have made to its display name. `titleOf` reads this map. */
   readonly titles?: ReadonlyMap<string, string>
   /** Undefined if this node is not a balancer. */
   readonly balancer?: BalancerFacts | undefined

@@ -3,9 +3,12 @@ import type { SharedAlert } from '../../../cluster/api/index.ts'
 import { groupBy, joinNames, say, type Title, type Words } from '../../../base/tools/index.ts'
 import { type Alert, codeOf, sentenceOf, titleFor } from './alert.ts'
 
-/** The limit of names in a title. With more, it has only the first one. */
+/** A title lists at most this many names. With more names, it says `web-1 and 3 more`. */
 const NAMES_MAX = 3
-/** The same if the names together are longer. A summary must fit into one line. */
+/**
+ * The limit for the total length of the names in a title. Above it, the title says `web-1 and 2 more`,
+ * because a summary must fit into one line.
+ */
 const NAMES_LENGTH_MAX = 36
 
 /** Groups alerts whose titles differ only in their names. Keeps their order. */
@@ -22,7 +25,7 @@ export function titleText(alerts: readonly [Alert, ...Alert[]], tense: 'present'
   return wordsOf(titleFor(alerts[0]), [...names], tense)
 }
 
-/** Returns an error as other agents get it. */
+/** Converts an error to the form in which it is sent to other agents. */
 export function toShared(alert: Alert, isInhibited: boolean): SharedAlert {
   const { id, subject } = alert
   const [title, pastTitle] = [titleText([alert], 'present'), titleText([alert], 'past')]
@@ -43,12 +46,18 @@ export function noteOf(alert: Alert): string {
   return note ?? formFor(present, 1)
 }
 
-/** Makes the words of a summary fit into the middle of a sentence. A name keeps its case. */
+/**
+ * Lowercases a leading `The`, `Pool` or `Pools`, so that a title fits into the middle of a sentence. A
+ * name keeps its case.
+ */
 export function inSentence(words: string): string {
   return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
 }
 
-/** Sorts `web-2` before `web-10`. `Intl.Collator` would add 30 ms to the start of each agent. */
+/**
+ * Sorts by name, with `web-2` before `web-10`. Avoids `Intl.Collator`, which would add 30 ms to the
+ * start of each agent.
+ */
 export function sortedByName<T extends { readonly name: string }>(items: readonly T[]): T[] {
   const padded = (name: string) => name.replace(/\d+/g, digits => digits.padStart(10, '0'))
   return items

@@ -6,11 +6,16 @@ import { IMPACT_CODES, type Status } from '../../../cluster/api/index.ts'
 
 interface ImpactRow {
   readonly status: Status
-  /** The summary's sentence about users. `report/summary.ts` makes those that have numbers or names. */
+  /**
+   * The summary's sentence about users. Sentences with numbers or names are made in `report/summary.ts`.
+   */
   readonly sentence?: string
-  /** True if users do not notice the impact, or if nobody knows that. */
+  /** True if users do not notice the impact, or if it is unknown whether they do. */
   readonly isUnnoticed?: true
-  /** True if no request reaches the balancer. Then the time is counted, not the requests. */
+  /**
+   * True if no request reaches the balancer. The summary then gives the downtime, not a number of
+   * requests.
+   */
   readonly isOutage?: true
 }
 
@@ -41,7 +46,10 @@ export const IMPACTS: Readonly<Record<Impact, ImpactRow>> = {
   slow: { status: 'degraded', isUnnoticed: true },
   /** Something is wrong, but no request shows it. */
   unaffected: { status: 'degraded', isUnnoticed: true },
-  /** A container's names get a 503, or the default site. That can last for weeks, so it hides no other alert. */
+  /**
+   * Requests for a container's host names get a 503, or the default site. That can last for weeks, so
+   * this impact ranks low and hides no other alert.
+   */
   'no-site': { status: 'degraded', isUnnoticed: true },
   /** Nothing is wrong. */
   none: { status: 'ok', isUnnoticed: true },

@@ -6,7 +6,9 @@ import type { Topic } from '../../../base/tools/index.ts'
 import type { Alert } from './alert.ts'
 import type { Code } from './types/table.ts'
 
-/** `source` and `target` list codes and topics. */
+/**
+ * A rule: an error in `source` inhibits the errors in `target`. Both lists hold alert codes and topics.
+ */
 interface Inhibition {
   readonly source: readonly (Code | Topic)[]
   readonly target: readonly (Code | Topic)[]
@@ -14,7 +16,10 @@ interface Inhibition {
   readonly equal?: 'subject' | 'pool'
 }
 
-/** The alerts with which the balancer cannot see its servers. Its alerts about them may then not be real. */
+/**
+ * The alerts which mean that the balancer cannot see its servers. While one of them fires, the
+ * balancer's alerts about servers may be false.
+ */
 const BLINDING: readonly Code[] = ['haproxy-halted', 'haproxy-down', 'cut-off', 'partition']
 
 const INHIBITIONS: readonly Inhibition[] = [
@@ -29,7 +34,7 @@ const INHIBITIONS: readonly Inhibition[] = [
   },
 ]
 
-/** Returns those of the errors that another one inhibits. */
+/** Returns the errors that are inhibited by another error in the list. */
 export function inhibitedIn(errors: readonly Alert[]): Set<Alert> {
   const inhibited = INHIBITIONS.flatMap(({ source, target, equal }) => {
     const matching = (names: Inhibition['source']) =>
@@ -42,7 +47,10 @@ export function inhibitedIn(errors: readonly Alert[]): Set<Alert> {
   return new Set(inhibited)
 }
 
-/** True if the alert can explain the requests of each pool. */
+/**
+ * True if the alert means that the balancer cannot see its servers. Such an alert can explain failed
+ * requests in any pool.
+ */
 export function isBlinding({ code }: Pick<Alert, 'code'>): boolean {
   return BLINDING.includes(code)
 }

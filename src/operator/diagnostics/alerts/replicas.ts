@@ -1,10 +1,13 @@
-/** Answers the questions about replicas that rules and sentences share. */
+/** Helpers that examine the replicas of a service. Both the rules and the alert texts use them. */
 import { sumOf } from '../../../base/tools/index.ts'
 import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandAlert, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
 
-/** True if replicas are missing, and no host can start one. A host that pulls its image has no unschedulable reason. */
+/**
+ * True if replicas are missing, and no host can start one. A host that is still pulling the image counts
+ * as able to start one.
+ */
 export function isBlocked(replicas: Replicas): boolean {
   return replicas.serving + replicas.starting < replicas.desired && hasNoCapacity(replicas)
 }
@@ -24,7 +27,10 @@ export function hostsWith(
   return replicas.hosts.filter(host => host.unschedulable === unschedulable && !host.isDrained)
 }
 
-/** The limits do not count while the number is set by hand, so only `at-max` is of use then. */
+/**
+ * True if the autoscaler reports the alert `title`. While the number of replicas is set by hand, only
+ * `at-max` and `hosts-busy` are relevant, and other alerts are ignored.
+ */
 export function hasDemandAlert({ replicas }: ReplicasCase, title: DemandAlert): boolean {
   const isUseful = !isSetByHand(replicas) || title === 'at-max' || title === 'hosts-busy'
   return isUseful && replicas.demand?.alerts.includes(title) === true
@@ -34,7 +40,9 @@ export function isSetByHand(replicas: Replicas | undefined): boolean {
   return replicas?.why.code === 'scale-by-hand'
 }
 
-/** True if the pool may be empty on purpose, until a request comes and its replica has started. */
+/**
+ * True if the pool may be empty on purpose: its service scales to zero, or is set to 0 replicas by hand.
+ */
 export function maySleep({ facts, name }: Named): boolean {
   const replicas = facts.scaled.find(({ pool }) => pool === name)
   if (replicas === undefined || isBlocked(replicas)) return false

@@ -1,17 +1,20 @@
-/** The codes and fields of the alerts that only the requests of this balancer show. */
+/** The codes and fields of the alerts that this balancer derives from its own requests. */
 import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
 
 /** Why some requests of a pool have failed. */
 export interface RequestCause {
   readonly code: LastingCause | 'answer-broken' | 'call-failed' | 'request-abandoned' | 'error-answer'
   readonly pool: string
-  /** For example `GET /export`. The most frequent is first. */
+  /** The affected requests, such as `GET /export`, the most frequent first. */
   readonly requests: readonly string[]
   /** The shortest duration of these requests. */
   readonly tookMs: number
 }
 
-/** The causes that a setting or a repair can end. Each is an alert for ten minutes. */
+/**
+ * The causes of failed requests that an operator can fix by a setting or a repair. Each one stays an
+ * alert for ten minutes.
+ */
 export const LASTING_CAUSES = [
   'request-crashes',
   'request-timed-out',
@@ -23,7 +26,7 @@ type LastingCause = (typeof LASTING_CAUSES)[number]
 
 export type RequestAlert =
   | (RequestCause & { readonly code: LastingCause })
-  /** `failed` is the number of the last 10 s. */
+  /** Requests of a pool fail. `failed` is the number of failed requests in the last 10 s. */
   | {
       readonly code: 'requests-fail'
       readonly pool: string
@@ -39,5 +42,8 @@ export type RequestAlert =
   | { readonly code: 'unlisted-proxy'; readonly addresses: readonly string[] }
   /** The site was busy with `rate` requests a second, and suddenly gets none. */
   | { readonly code: 'no-requests'; readonly rate: number }
-  /** This balancer reaches nobody. Without `isLinkDown`, no server and no other balancer answers. */
+  /**
+   * This balancer is cut off from the network. Either its interface is down (`isLinkDown`), or no server
+   * and no other balancer answers.
+   */
   | { readonly code: 'cut-off'; readonly isLinkDown: boolean }

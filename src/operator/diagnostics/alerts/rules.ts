@@ -47,7 +47,10 @@ import type { FieldsOf, FoundCode } from './types/table.ts'
 /** Returns an alert about its subject, or none. */
 export type Rule<Subject> = (subject: Subject) => Alert | undefined
 
-/** Returns the fields for an alert's words, or a false value if the alert does not hold. */
+/**
+ * Tests the condition of an alert. Returns the values for the alert's text, or false or undefined if the
+ * condition is not met.
+ */
 type Finder<Subject, C extends FoundCode> = (subject: Subject) => FieldsOf<C> | false | undefined
 
 /** Makes a rule for a server, its member and its service. */
@@ -58,7 +61,7 @@ function rule<C extends FoundCode>(code: C, find: Finder<Case, NoInfer<C>>): Rul
   }
 }
 
-/** Makes a rule for any other subject. */
+/** Makes a rule whose subject is not a server: a pool, the replicas of a service, or this node. */
 function ruleFor<Subject, C extends FoundCode>(
   code: C,
   find: Finder<Subject, NoInfer<C>>,
@@ -69,7 +72,7 @@ function ruleFor<Subject, C extends FoundCode>(
   }
 }
 
-/** Finds a case that has the part, and meets the condition. */
+/** Makes a `Finder` that matches a case if its field `part` is defined and `condition` is true. */
 function having<P extends Part>(part: P, condition: (about: CaseWith<P>) => boolean) {
   return (about: Case) => hasPart(about, part) && condition(about) && about
 }
@@ -84,7 +87,10 @@ export function isServing({ server }: Case): boolean {
   return server?.state === 'ready' && haproxyState(server) === 'up'
 }
 
-/** The last requests count, because HAProxy's counters also have errors that are long over. */
+/**
+ * True if a server in traffic often fails requests, and more often than the rest of its pool. The share
+ * comes from recent requests, because the total counters also include old errors.
+ */
 function hasErrors(c: Case): boolean {
   const { errors5xx = 0, connectErrors = 0 } = c.server?.traffic ?? {}
   const { requests = 0, failed = 0 } = c.server?.recent ?? {}
@@ -92,7 +98,10 @@ function hasErrors(c: Case): boolean {
   return isServing(c) && errors5xx + connectErrors > 0 && isOften && isWorseThanOthers(c)
 }
 
-/** True if the server fails more often than the others of its pool, by three standard deviations. Otherwise the application is to blame. */
+/**
+ * True if the server fails more often than the other servers of its pool, by three standard deviations.
+ * If all servers fail equally often, the application is to blame, not this server.
+ */
 function isWorseThanOthers({ server, facts }: Case): boolean {
   const { requests = 0, failed = 0 } = server?.recent ?? {}
   const pool = recentOfPools(facts).get(`${server?.balancer} ${server?.pool}`)
@@ -141,13 +150,19 @@ function isWithdrawn(c: Case): boolean {
   return unreadyPool(c) !== undefined || lastRemoval(c) !== undefined
 }
 
-/** True if the member shares replicas, and has no other pool. Replicas come and go, so it may have none. */
+/**
+ * True if the member hosts a service with `scale`, and serves only the pools of such services. Replicas
+ * come and go, so it is normal that this member runs none at the moment.
+ */
 function isBetweenReplicas(c: Case): boolean {
   const shared = sharedBy(c).map(({ pool }) => pool)
   return shared.length > 0 && poolsOf(c).every(pool => shared.includes(pool))
 }
 
-/** True for a replica that starts by plan. A long start counts only while no other replica serves. */
+/**
+ * True for a replica that is starting normally. A slow start is treated as a fault only while no other
+ * replica serves.
+ */
 function isPlannedStart(c: Case): boolean {
   const { state, failure } = c.service ?? {}
   const replicas = replicasOfInstance(c)
@@ -156,7 +171,10 @@ function isPlannedStart(c: Case): boolean {
   return replicas.serving > 0 || isWithinStartTime(c)
 }
 
-/** True for a new replica that is ready, while the balancer takes it in. Its host gives up if that lasts. */
+/**
+ * True for a new replica that is ready, and that the balancer is still adding to the pool. If that takes
+ * too long, the replica's host gives up the start.
+ */
 function isEnteringReplica(c: Case): boolean {
   const { server, member } = c
   const hosts = sharedBy(c).flatMap(({ pool, hosts }) => (pool === server?.pool ? hosts : []))
@@ -164,7 +182,10 @@ function isEnteringReplica(c: Case): boolean {
   return isNew && hosts.some(({ name, starting }) => name === member?.name && starting > 0)
 }
 
-/** True if a member that shares replicas has failed, and the case is about these replicas. */
+/**
+ * True if the case's member has failed, is out of traffic, and served only replicas of services with
+ * `scale`.
+ */
 function isLostHost(c: Case): boolean {
   return c.member?.status === 'failed' && !isServing(c) && isBetweenReplicas(c)
 }
@@ -185,7 +206,7 @@ const isSettling = (c: CaseWith<'service'>) =>
   c.service.stateAgeMs < SETTLE_MS &&
   !isCrashLoop(c)
 const isReady = ({ server }: Case) => server?.state === 'ready'
-/** True if the server's list or the template keeps it out for now, and nothing is wrong. */
+/** True if the server is out of traffic on purpose: it is new in its list, a backup, or disabled. */
 const standsBy = ({ server }: Case) => ['list-new', 'backup', 'disabled'].includes(server?.why ?? '')
 const isLostByList = ({ server }: Case) =>
   ['list-lost-down', 'list-unknown-down'].includes(server?.why ?? '')
@@ -196,7 +217,10 @@ const isLeaving = (c: Case) =>
   c.server.why !== 'ejected'
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'ejected-flapping'
-/** True if no member announces the server. A list that is unread has its own alert. */
+/**
+ * True if no member announces the server. False if its list of servers has not been read yet, because
+ * that has its own alert.
+ */
 const isUnclaimed = ({ server }: Case) =>
   server?.why?.startsWith('unclaimed') === true && server.why !== 'unclaimed-unread'
 /** True if HAProxy has the server, and it is not in maintenance. */
@@ -206,7 +230,7 @@ const isRecovering = (c: Case) =>
   c.server?.state === 'down' && isPlaced(c) && checkFailureText(c) === undefined
 /** True if a drained server still gets traffic, because its pool has no other live server. */
 const isDrainSuspended = (c: Case) => c.drain?.heldBack !== undefined && (!isOff(c) || isServing(c))
-/** True if a service that has ended has failed, or should get requests. */
+/** True if the end of a service is a problem: the service has failed, or it belongs to a pool. */
 const isMissed = ({ service }: Case) => (service?.failureCode ?? service?.pool) !== undefined
 const isNotAdmitted = ({ labeled }: Case) => labeled?.reason !== undefined && 'member' in labeled.reason
 const isBalancerCase = ({ member }: Case) => isBalancer(member?.tags ?? {})
@@ -492,8 +516,9 @@ export function isHaproxyDown({ balancer }: Facts): boolean {
 }
 
 /**
- * True if at least two members failed together, and nobody is left. A member that is heard, or a host that
- * refuses a connection, proves that the network works.
+ * True if this node is probably cut off by the network: at least two members failed together, and no
+ * other member is alive. False if a remote host refuses a connection, because that proves that the
+ * network works.
  */
 function isPartition({ facts }: Named): boolean {
   const { failedTogether, alive } = facts.ring
@@ -516,7 +541,9 @@ function checksOfOtherHosts(facts: Facts) {
     .map(server => checkFailureOf({ facts, name: server.name, server }))
 }
 
-/** True if no address in the join list has answered, not even with another key. */
+/**
+ * True if no address in the join list has answered. An answer with a wrong ring key counts as an answer.
+ */
 function isAlone({ facts: { ring, raised } }: Named): boolean {
   return ring.isAlone && !raised.some(({ code }) => code === 'key-mismatch')
 }

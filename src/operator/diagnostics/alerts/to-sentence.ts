@@ -27,7 +27,10 @@ export type CodedMessage =
   | ReplicaMessage
   | Rollout
 
-/** Maps the field that has the code of a message to the sentences for such codes. */
+/**
+ * The tables of sentences. Each key names the field of a message whose value selects the sentence in
+ * that table.
+ */
 export const SENTENCES = {
   code: {
     ...RAISED_ALERTS,
@@ -57,7 +60,9 @@ export function reasonFields<R extends CodedMessage>(
   return { reason: toSentence(why), why }
 }
 
-/** Returns a log that writes each field with a known code as its sentence. */
+/**
+ * Wraps a log. A log field that holds a message with a known code is written as that message's sentence.
+ */
 export function logWithSentences(log: Log): Log {
   const convert = (fields: LogFields) =>
     Object.fromEntries(

@@ -1,9 +1,15 @@
-/** A killed agent writes no last record. So each agent keeps the time of two files, and the next one reads it. */
+/**
+ * Records when the agent last ran, because a killed agent writes no last record. The agent keeps
+ * updating the modification time of two files, and the next agent reads these times.
+ */
 import { stat, utimes, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
 const NAME = 'alive'
-/** The disk is written seldom. Its file counts only after a boot, which empties `run_dir`. */
+/**
+ * The pause between two updates of the file in `state_dir`. It can be long, because that file is needed
+ * only after a boot, which empties `run_dir`.
+ */
 const DISK_PAUSE_MS = 60_000
 
 export class Heartbeat {
@@ -22,7 +28,10 @@ export class Heartbeat {
     return Math.round(Math.max(await timeOf(this.#inMemory), await timeOf(this.#onDisk)))
   }
 
-  /** Never throws. Without the files, the next agent takes the time of the event log's last record. */
+  /**
+   * Records that the agent runs at `atMs`. Never throws. If the files cannot be written, the next agent
+   * uses the time of the last status record in the event log.
+   */
   async beat(atMs: number): Promise<void> {
     await touch(this.#inMemory, atMs)
     if (Math.abs(atMs - this.#diskAtMs) < DISK_PAUSE_MS) return

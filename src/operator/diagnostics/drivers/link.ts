@@ -1,8 +1,9 @@
 import { networkInterfaces } from 'node:os'
 
 /**
- * Returns a function that tells whether the network interface with this address is down, or has no cable.
- * The system does not list such an interface. An address that this host never had, as behind NAT, has no link.
+ * Returns a function that tells whether the network interface with this address is down, or has no
+ * cable. Such an interface disappears from the system's list. If no interface ever had the address, as
+ * behind NAT, the function returns false.
  */
 export function watchLink(ip: string): () => boolean {
   let name: string | undefined

@@ -9,10 +9,13 @@ export const CHANGE_KINDS = ['status', 'command', 'agent', 'member', 'scale', 'a
 const CHANGES_MIN = 5
 const CHANGES_MAX = 50
 const HOUR_MS = 3_600_000
-/** Joins with at most this pause between them are one change. */
+/** Hosts that join at most this far apart are listed as one change, such as `4 hosts joined`. */
 const JOIN_PAUSE_MS = 60_000
 
-/** The time within which new words of a fault replace the old ones. The words change while the fault spreads. */
+/**
+ * If a fault's title changes within this time, its new row replaces the old row. The title changes while
+ * a fault spreads to more servers.
+ */
 const SPREAD_MS = 60_000
 const FAULT_LENGTH_MAX = 70
 const FAULTS_MAX = 50
@@ -21,11 +24,16 @@ const NAMED_MAX = 4
 type Change = ReportChange & { readonly isJoin?: boolean; readonly isBegun?: boolean }
 type RecordOf<Kind> = Extract<EventLogRecord, { kind: Kind }>
 
-/** The last changes in the ring. A change that repeats is listed once, with its number. */
+/**
+ * The last changes in the ring. A change that repeats is listed once, with a count such as `3 times`.
+ */
 export class Changes {
   /** The newest is first. */
   #list: (Change & { readonly times: number })[] = []
-  /** The time without a quiet moment that goes on now, and the rows that it has had. */
+  /**
+   * The current period in which the status is not `ok`, and the rows that were listed for it. Undefined
+   * while all is well.
+   */
   #fault: { readonly sinceMs: number; readonly listed: Set<string>; last?: Change } | undefined
 
   add(record: EventLogRecord): void {
@@ -45,7 +53,10 @@ export class Changes {
     this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
   }
 
-  /** Adds traffic that has ended at once, but did not look like visitors. The event log does not have it. */
+  /**
+   * Adds a row for traffic that stopped suddenly, but did not look like real visitors (a load test, for
+   * example). The event log has no record of this.
+   */
   addEndedTraffic({ atMs, rate, addresses }: EndedTraffic): void {
     const from = addresses === 0 ? '' : `, from ${addresses} address${addresses === 1 ? '' : 'es'}`
     const change = { what: 'The traffic has ended', why: `${rate} requests a second${from}`, who: '' }
@@ -124,7 +135,10 @@ export class Changes {
   }
 }
 
-/** The receipt's id is left out. It would make a row of its own for each apply. */
+/**
+ * Describes which settings a command has changed. The receipt's id is left out, because repeated applies
+ * could otherwise not be merged into one row.
+ */
 function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
   if (settings.length === 0)
     return { what: command, why: command === 'apply' ? 'no setting has changed' : '' }

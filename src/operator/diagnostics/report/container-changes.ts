@@ -2,7 +2,10 @@ import type { ReportChange } from '../../../cluster/api/index.ts'
 import { groupBy } from '../../../base/tools/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 
-/** The containers that a host tells in its first moments may have run for long. */
+/**
+ * For this long after a host is first seen, its containers are not listed as changes. They may have been
+ * running for a long time already.
+ */
 const FIRST_LIST_MS = 15_000
 const NAMED_MAX = 4
 
@@ -11,7 +14,10 @@ export class ContainerChanges {
   /** The alive hosts, each with the names of its running containers. */
   #hosts = new Map<string, { readonly sinceMs: number; readonly running: readonly string[] }>()
 
-  /** @param alive the names of the alive members. @returns the changes since the last call */
+  /**
+   * Returns the containers that have started or stopped since the last call, as changes.
+   * @param alive the names of the alive members
+   */
   since(
     labeledServers: readonly LabeledServerStatus[],
     alive: readonly string[],

@@ -16,7 +16,10 @@ export interface AlertGroup {
   /** The code of the first alert. */
   readonly code: Code
   readonly isSymptom: boolean
-  /** The title in both tenses, and the line below it. */
+  /**
+   * The title in the present tense. `past` is the same title in the past tense, and `detail` is the line
+   * below the title.
+   */
   readonly present: string
   readonly past: string
   readonly detail: string
@@ -25,9 +28,15 @@ export interface AlertGroup {
   readonly keys: readonly string[]
 }
 
-/** A server that left the traffic this long before the first failed request is not its cause. */
+/**
+ * An error of a server can explain failed requests only if it began at most this long before them.
+ * Errors in `RECURRING` are exempt.
+ */
 const CAUSE_AGE_MS_MAX = 15_000
-/** These errors of a server can hurt requests again and again. */
+/**
+ * The errors of a server that can make requests fail repeatedly. So they can explain failures however
+ * long ago they began.
+ */
 const RECURRING: readonly Code[] = [
   'errors',
   'outlier',
@@ -40,7 +49,10 @@ const RECURRING: readonly Code[] = [
 
 export class Firing {
   #alerts: readonly FiringAlert[] = []
-  /** The errors that this balancer has found, or has from a host. Other balancers judge their own. */
+  /**
+   * The errors that this balancer has found, or that other hosts have reported. Errors from other
+   * balancers are left out, because each balancer judges its own errors.
+   */
   #own: readonly FiringAlert[] = []
   /** The start of each alert, by its id. */
   #sinceMs = new Map<string, number>()
@@ -55,7 +67,11 @@ export class Firing {
     return this.#own
   }
 
-  /** @param alerts all that hold now. @param balancers the names of the alive balancers */
+  /**
+   * Replaces the firing errors. An error that continues keeps its start time.
+   * @param alerts all current alerts
+   * @param balancers the names of the alive balancers
+   */
   update(atMs: number, alerts: readonly Alert[], balancers: readonly string[]): void {
     const errors = alerts.filter(({ level }) => level === 'error')
     const inhibited = inhibitedIn(errors)
@@ -77,15 +93,18 @@ export class Firing {
     return this.#sinceMs.get(id)
   }
 
-  /** True while the error with this key of a group goes on. */
+  /**
+   * True while the error is still firing.
+   * @param key one of the `keys` of an `AlertGroup`
+   */
   holds(key: string): boolean {
     return this.#keyOf(key.slice(key.indexOf(' ') + 1)) === key
   }
 
   /**
-   * Lists the groups that can explain the requests of each pool, the likeliest first. Pools with the same
-   * error get the same words.
-   * @param hurt maps a pool to the time since which its requests are hurt
+   * Returns for each pool the alert groups that can explain its failed or waiting requests, the
+   * likeliest first. Pools with the same error share one group, and so get the same title.
+   * @param hurt maps each affected pool to the time since which its requests fail or wait
    */
   ofPools(hurt: ReadonlyMap<string, number>): Map<string, AlertGroup[]> {
     const explains = (alert: FiringAlert, pool: string) => {
@@ -102,7 +121,7 @@ export class Firing {
     return new Map(pools.map(pool => [pool, sorted.filter(isOf(pool))]))
   }
 
-  /** Makes a group of an error that has ended before anybody looked. */
+  /** Makes a group for an assumed error, which ended before any rule could see it. */
   assume(alert: Alert, atMs: number): AlertGroup {
     const [group] = this.#group([{ ...alert, sinceMs: atMs, isInhibited: false }]) as [AlertGroup]
     return { ...group, detail: '', keys: [`${atMs} ${alert.id}`] }

@@ -12,8 +12,8 @@ interface GapsDeps {
 }
 
 /**
- * The longest normal pause between two passes. One takes up to 5 s while HAProxy does not answer. After a
- * longer pause, the agent was frozen.
+ * The longest normal pause between two beats. A longer pause means that the agent was frozen. A normal
+ * pass takes up to 5 s while HAProxy does not answer.
  */
 const PAUSE_MS_MAX = 8_000
 
@@ -45,7 +45,10 @@ export class Gaps {
     void heartbeat.beat(clock.wallMs())
   }
 
-  /** Call this each second, and before each summary. */
+  /**
+   * Records that the agent is running, and reports a gap if the last beat is too long ago. Call this
+   * each second, and before each summary.
+   */
   beat(): void {
     const { clock, heartbeat } = this.#deps
     const pauseMs = clock.nowMs() - (this.#beatAtMs ?? clock.nowMs())

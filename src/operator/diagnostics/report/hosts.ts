@@ -6,22 +6,25 @@ import { ANSWER_MS_MAX, type AskDeps } from '../traffic/ask-balancers.ts'
 import { sortedByName } from '../alerts/groups.ts'
 
 interface Known {
-  /** Undefined: the member has never told it. */
+  /** The member's version of Muster. Undefined if the member has never reported one. */
   readonly version?: string | undefined
   readonly askedAtMs: number
   readonly state: 'asked' | 'answered' | 'silent'
 }
 
 /**
- * The age at which a version is asked for again. An upgrade by `muster handover` changes nothing in the
- * ring, so only a new question shows it.
+ * The age at which a member's version is requested again. An upgrade by `muster handover` is invisible
+ * in gossip, so only a new request reveals it.
  */
 const AGE_MS = { min: 10_000, perMember: 200 }
 const WAIT_MS = 1_500
 const QUESTIONS_AT_ONCE = 8
 const VERSION_PATTERN = /^[\w.+~-]{1,40}$/
 
-/** Lists the members. No tag has their version, so their agents are asked for it while somebody looks. */
+/**
+ * Lists the members with their versions. Tags do not include the version, so each agent is asked for it,
+ * but only when somebody requests the list.
+ */
 export class Hosts {
   readonly #deps: AskDeps
   readonly #known = new Map<string, Known>()
@@ -71,7 +74,10 @@ export class Hosts {
     }
   }
 
-  /** Waits only a moment. Later answers are in the next list. */
+  /**
+   * Asks the members whose version is unknown or old. Waits at most `WAIT_MS`. Answers that come later
+   * appear in the next list.
+   */
   async #askForVersions(): Promise<void> {
     const { serf, clock, peers } = this.#deps
     if (!peers.canAsk('GET /v1/version')) return

@@ -1,6 +1,6 @@
 /**
- * Finds the impact on the users of one balancer. What has happened to requests decides.
- * Alerts only explain it, unless they prove that requests cannot arrive.
+ * Finds the impact on the users of one balancer. The outcome of requests determines the impact. Alerts
+ * only explain it, unless an alert proves that requests cannot arrive.
  */
 import type { Status } from '../../../cluster/api/index.ts'
 import { formatCount, say } from '../../../base/tools/index.ts'
@@ -16,17 +16,26 @@ import { type Evidence, type PoolOutcome, TrafficWatch } from '../traffic/traffi
 import { type AlertGroup, Firing } from './firing.ts'
 import { explain, type Incident, Incidents, type ImpactTally, tallyOf } from './incidents.ts'
 
-/** The impact on the users of one balancer. The numbers belong to `title`. With the impact `none`, that is over. */
+/**
+ * The impact on the users of one balancer. The counts refer to the fault that `title` names. If `impact`
+ * is `none`, that fault is over.
+ */
 export interface BalancerImpact extends ImpactTally {
   readonly impact: Impact
   /** For example `web-2 crashed`. Empty if there was no fault in the last ten minutes. */
   readonly title: string
   readonly detail: string
-  /** The pool whose requests are counted. Empty if `title` names it, or if there is no other. */
+  /**
+   * The display name of the pool whose requests are counted. Empty if `title` already names that pool,
+   * or if the balancer has only one pool.
+   */
   readonly site: string
   /** The name of the backup server that gets requests, has got them, or would get them. */
   readonly backup: string
-  /** A balancer of whose requests nothing is known, or was known while users were hurt. */
+  /**
+   * The name of a balancer whose traffic is unknown now, or was unknown while users were affected. Empty
+   * if there is no such balancer.
+   */
   readonly unseen: string
   readonly evidence: Evidence
   /** True if no request has been answered since the last one that failed. */
@@ -54,11 +63,14 @@ export interface Observed {
   readonly atMs: number
   readonly facts: Facts
   readonly alerts: readonly Alert[]
-  /** Pools that are empty on purpose. A request that waits for their first replica is not hurt. */
+  /**
+   * Pools that are empty on purpose. A request that waits for their first replica is not counted as a
+   * fault.
+   */
   readonly sleepingPools: readonly string[]
   /** Pools in which requests wait now, because no server is up. */
   readonly waitingPools: readonly string[]
-  /** Other balancers that should tell their view, and do not. */
+  /** Other balancers that have failed, or do not answer requests for their view. */
   readonly unheard: readonly string[]
   /** Requests that have failed since the last sample. */
   readonly newFailures: number
@@ -68,15 +80,18 @@ export interface Observed {
 interface Candidate {
   readonly impact: Impact
   readonly cause: AlertGroup
-  /** Defined if requests show the impact. */
+  /** The incident, if failed or waiting requests prove the impact. */
   readonly incident?: Incident
   readonly outcome?: PoolOutcome | undefined
 }
 
 const UNCOUNTED = 'The metrics do not count the visits that browsers refuse.'
-/** After this many samples without an answer, nothing is known of the requests. */
+/** After HAProxy has missed this many samples in a row, the traffic counts as unknown. */
 const MISSED_SAMPLES_MAX = 3
-/** A balancer is only the backup of a shared address if it has got no request at another address for this long. */
+/**
+ * A balancer that holds no shared address can still get requests at another address. It counts as a pure
+ * backup only after this long without such a request.
+ */
 const OWN_REQUESTS_MS = 60_000
 
 /** Follows the faults of one balancer from their start to ten minutes after their end. */
@@ -84,7 +99,10 @@ export class ImpactTracker {
   readonly traffic = new TrafficWatch()
   readonly firing = new Firing()
   readonly #incidents = new Incidents()
-  /** Defined from the end of HAProxy until it answers again. `isJudged`: `judge` has seen it. */
+  /**
+   * The current downtime of HAProxy, from its exit until it answers again. `isJudged` is true once
+   * `judge` has processed the downtime.
+   */
   #down: { readonly sinceMs: number; untilMs?: number; isJudged?: boolean } | undefined
   #missedSamples = 0
   #sampleAtMs: number | undefined
@@ -94,9 +112,15 @@ export class ImpactTracker {
   #backups: readonly BackupServer[] = []
   #emptyPools: readonly string[] = []
   #sleepingPools: readonly string[] = []
-  /** Pools that sleep, or have just woken. A wait is counted up to a second after its end. */
+  /**
+   * Pools whose waiting requests are not a fault, because the pool sleeps or has just woken up. A woken
+   * pool stays here briefly, because a sample can report a wait up to a second after its end.
+   */
   #excusedPools = new Set<string>()
-  /** The seconds that requests have waited for the first replica of each pool. They count if its start then goes wrong. */
+  /**
+   * For each sleeping pool, the seconds that requests have waited for its first replica. These seconds
+   * are added to the incident only if the replica's start goes wrong.
+   */
   readonly #excusedSeconds = new Map<string, number>()
   /** The last fault with a known cause that users have not noticed. */
   #unnoticed: { readonly result: BalancerImpact; readonly untilMs: number } | undefined
@@ -107,7 +131,7 @@ export class ImpactTracker {
     return this.#down !== undefined && this.#down.untilMs === undefined
   }
 
-  /** False if a question to HAProxy would only wait for its timeout. */
+  /** True if HAProxy has answered the last sample. Otherwise a query would only wait for its timeout. */
   get isReadable(): boolean {
     return !this.isDown && this.#missedSamples === 0
   }
@@ -122,8 +146,9 @@ export class ImpactTracker {
   }
 
   /**
-   * Call this each second.
-   * @param sample `halted`: HAProxy has not answered, and its process is gone or frozen. `silent`: its process runs
+   * Adds the traffic of one second. Call this each second.
+   * @param sample the sample, or why HAProxy has not answered. `halted`: its process is gone or frozen.
+   * `silent`: its process runs
    * @param otherRate requests a second on other balancers
    * @returns true if this second can change the summary
    */
@@ -141,7 +166,10 @@ export class ImpactTracker {
     return this.#count(atMs, sample) || hasChanged || wasMissing || this.#down !== undefined
   }
 
-  /** Call this after each sample. @returns true if that can change the report */
+  /**
+   * Records the state and the requests of the backup servers. Call this after each sample.
+   * @returns true if the report may have changed
+   */
   addBackups(atMs: number, backups: readonly BackupServer[]): boolean {
     const before = this.#backups
     this.#backups = backups
@@ -177,7 +205,10 @@ export class ImpactTracker {
     return result
   }
 
-  /** @returns true if a request has failed or waited */
+  /**
+   * Adds a sample's failed and waiting requests to the incidents of their pools.
+   * @returns true if a request has failed or waited
+   */
   #count(atMs: number, { pools }: Sample): boolean {
     const waited = [...pools.keys()].filter(pool => pools.get(pool)?.hasWaited)
     const excused = this.#excusedPools
@@ -218,7 +249,10 @@ export class ImpactTracker {
     )
   }
 
-  /** The samples know better than the facts whether HAProxy works. */
+  /**
+   * Returns the alerts, plus `haproxy-halted` or `haproxy-busy` if HAProxy has ended or misses samples.
+   * The samples show this more reliably than the facts.
+   */
   #withHaproxy({ facts, alerts }: Observed): readonly Alert[] {
     const isGone = this.isDown || (this.#down !== undefined && !this.#down.isJudged)
     if (!isGone && this.#missedSamples < MISSED_SAMPLES_MAX) return alerts
@@ -228,7 +262,9 @@ export class ImpactTracker {
     ]
   }
 
-  /** Lists the pools whose requests are hurt, the most requests first. */
+  /**
+   * Returns a candidate for each pool whose requests are affected, the pool with most failures first.
+   */
   #ofRequests({ atMs, facts, waitingPools }: Observed): Candidate[] {
     const outcomes = new Map(this.traffic.outcomes().map(outcome => [outcome.pool, outcome]))
     const waiting = waitingPools.filter(pool => !this.#excusedPools.has(pool))
@@ -255,7 +291,10 @@ export class ImpactTracker {
     return candidates.toSorted((a, b) => (b.outcome?.failed ?? 0) - (a.outcome?.failed ?? 0))
   }
 
-  /** Lists the alerts. Those that prove an impact on users begin an incident, or continue it. */
+  /**
+   * Returns a candidate for each group of errors. If an error proves that users are affected, also
+   * begins or continues an incident for it.
+   */
   #ofAlerts({ atMs }: Observed): Candidate[] {
     // Failed requests are an impact, and `#ofRequests` has them.
     const all = this.firing.groupsOf(this.firing.own.filter(({ code }) => code !== 'requests-fail'))
@@ -273,7 +312,10 @@ export class ImpactTracker {
     return candidates
   }
 
-  /** HAProxy was down until the sample that it has answered. */
+  /**
+   * Ends HAProxy's downtime, and stores its length in the incident.
+   * @param untilMs the time of the first sample that HAProxy has answered again
+   */
   #endOfDown(untilMs: number): void {
     const incident = this.#incidents.all().findLast(({ cause }) => cause?.code === 'haproxy-halted')
     const isUnbroken = incident !== undefined && incident.sinceMs >= (this.#down?.sinceMs ?? 0)
@@ -326,7 +368,10 @@ export class ImpactTracker {
     }
   }
 
-  /** Tells of the last incident. If users have noticed nothing, names the last cause. */
+  /**
+   * Returns the result for a time without errors. It describes the last incident, or else the last
+   * recent fault that users did not notice.
+   */
   #afterErrors({ atMs, facts }: Observed, state: State): BalancerImpact {
     const all = this.#incidents.all()
     const last = all.toSorted((a, b) => a.lastMs - b.lastMs).at(-1)
@@ -365,7 +410,10 @@ export class ImpactTracker {
     }
   }
 
-  /** A request that crashes servers is the cause of the cause. */
+  /**
+   * If the alert is about a crash, returns a sentence that names the request suspected of causing it.
+   * Otherwise returns an empty string.
+   */
   #suspect({ code }: AlertGroup): string {
     const request = this.traffic.alerts().find(alert => alert.code === 'request-crashes')
     return request?.code === 'request-crashes' && code.startsWith('crash')
@@ -386,7 +434,10 @@ export function isFailing(impact: Impact): boolean {
   return impact === 'failing' || impact === 'failing-often'
 }
 
-/** @returns undefined if requests have only waited, and the pool has a server again */
+/**
+ * Derives the impact from the outcome of a pool's requests.
+ * @returns undefined if requests have only waited, and the pool has a server again
+ */
 function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | undefined {
   const { backup, failed, failsOften, hasWaited } = outcome
   if (backup !== undefined && !failsOften) return 'backup'
@@ -395,7 +446,10 @@ function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | unde
   return failed > 0 ? 'failing' : undefined
 }
 
-/** Says that all servers of a pool are down. Beside a backup server, "has no server" would look false. */
+/**
+ * Returns a title such as `All 3 servers of web are out`. It is used while a backup server answers,
+ * because the usual title "has no server" would then look wrong.
+ */
 function allDownText({ code, alerts }: AlertGroup): string | undefined {
   const [{ name, fields, root }] = alerts
   if (code !== 'pool-empty' || alerts.length > 1 || root?.level !== 'error') return undefined
@@ -413,7 +467,10 @@ function secondsFrom(sinceMs: number, untilMs: number): number {
   return Math.max(1, Math.round((untilMs - sinceMs) / 1_000))
 }
 
-/** A request can begin in one second and fail in the next. So "all" begins a little below 1. */
+/**
+ * Formats the share of failed requests. A share from 95 % counts as "all", because a request can begin
+ * in one second and fail in the next.
+ */
 function shareText(share: number): string {
   if (share === 0) return ''
   if (share >= 0.95) return 'All requests fail now.'

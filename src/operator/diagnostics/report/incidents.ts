@@ -1,4 +1,7 @@
-/** Counts what users have met, and keeps each count with its own cause. */
+/**
+ * Counts the failures, waits and downtime that users have experienced. Each incident keeps its own
+ * counts and its own cause.
+ */
 import { sumOf } from '../../../base/tools/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import { isBlinding } from '../alerts/inhibition.ts'
@@ -20,7 +23,10 @@ export interface ImpactTally {
   readonly didUsersNotice: boolean
 }
 
-/** A time in which users of one pool, or of the whole balancer, were hurt without a pause of 10 s. */
+/**
+ * A period in which the users of one pool, or of the whole balancer, were affected. It ends after 10 s
+ * without an impact.
+ */
 export interface Incident {
   readonly pool: string | undefined
   /** Wall clock times of the first and the last sign. */
@@ -44,9 +50,15 @@ export interface Incident {
 }
 
 const INCIDENTS_MAX = 1_000
-/** The last failed requests are counted a moment after their cause has ended. */
+/**
+ * Failed requests are counted with a delay. So they still belong to a cause up to this long after its
+ * end.
+ */
 const LATE_MS = 3_000
-/** The log can lack some lines. */
+/**
+ * An HTTP status is reported if at least this share of the failed requests has it. The share is below 1,
+ * because the access log can lack some lines.
+ */
 const STATUS_SHARE_MIN = 0.9
 
 /** Keeps each incident until ten minutes after the end of its fault. */
@@ -58,12 +70,18 @@ export class Incidents {
     return this.#list
   }
 
-  /** Returns the incident of a pool's requests, as of now. Begins one if the last one is over. */
+  /**
+   * Extends the pool's current incident to `atMs`, and returns it. Begins a new incident if the last one
+   * is over.
+   */
   ofPool(pool: string, atMs: number): Incident {
     return this.#touch(this.latestOf(pool), pool, atMs)
   }
 
-  /** The same for a fault that proves by itself that users are hurt. */
+  /**
+   * Extends or begins the incident of a fault that alone proves that users are affected, such as a
+   * halted HAProxy. This incident has no pool.
+   */
   ofCause(cause: AlertGroup, atMs: number, sinceMs = atMs): Incident {
     const last = this.#list.findLast(
       incident => incident.pool === undefined && overlap(incident.cause, cause),
@@ -80,7 +98,10 @@ export class Incidents {
     return this.#list.filter(other => other === incident || overlap(other.cause, cause))
   }
 
-  /** @param holds tells whether a fault goes on */
+  /**
+   * Removes the incidents whose fault ended at least ten minutes ago.
+   * @param holds tells whether the alert with this key is still firing
+   */
   expire(atMs: number, holds: (key: string) => boolean): void {
     for (const incident of this.#list) if (incident.cause?.keys.some(holds)) incident.faultMs = atMs
     this.forget(({ faultMs }) => Math.abs(atMs - faultMs) >= RECENT_MS)

@@ -1,7 +1,8 @@
 /**
- * Runs the command `notify` for each error that begins or ends, as Alertmanager does. Errors that come together are
- * one message. Balancers share the last message, and each waits longer than the one before it. So the first one that
- * works sends it. Balancers that do not hear each other both send.
+ * Runs the command `notify` when an error begins or ends, as Alertmanager does. Errors that come
+ * together are sent as one message. To avoid duplicates, the balancers share the last message that was
+ * sent, and each balancer waits longer than the one before it. So the first working balancer sends the
+ * message. If balancers cannot reach each other, each of them sends it.
  */
 import * as z from 'zod'
 import { type SharedAlert, type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
@@ -20,7 +21,7 @@ import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 
-/** The alerts that were firing at the last message in the ring. */
+/** The alerts that were firing when any balancer sent the last notification. */
 export interface Notified {
   /** Wall clock time. */
   readonly atMs: number
@@ -52,22 +53,34 @@ interface NotifierDeps {
   readonly command: () => string | undefined
 }
 
-/** An error counts when it has lasted this long, and so does its end. A single failed request must not wake anybody. */
+/**
+ * An error is notified only after it has lasted this long. Its end is notified only after it has been
+ * gone this long. A single failed request must not wake anybody.
+ */
 const FOR_MS = WINDOW_MS + 1_000
-/** A server that keeps crashing is up for a moment each time. A pause of up to this time does not end an error. */
+/**
+ * An error that disappears for up to this long has not ended. For example, a server that keeps crashing
+ * is up for a moment after each restart.
+ */
 const DIP_MS_MAX = 3_000
-/** The longest pause that ends no error while no request was answered. On a quiet site, requests fail far apart. */
+/**
+ * If no request was answered since the last failure, an error must be gone this long to count as ended.
+ * On a quiet site, failed requests can be far apart.
+ */
 const ANSWER_WAIT_MS = 60_000
 /** A message waits this long for more changes. */
 const GROUP_WAIT_MS = 1_000
-/** Each balancer waits this much longer than the one before it. That one's command and its news must fit into it. */
+/**
+ * Each balancer waits this much longer than the one before it. In this time, the earlier balancer must
+ * run its command, and the others must learn that it has done so.
+ */
 const PEER_WAIT_MS = 5_000
 /** The pauses before a failed command runs again. The network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
 const NAMED_MAX = 10
 /** The actor in the event log. */
 export const NOTIFY = 'notify'
-/** The status `outage` begins and ends like an alert. No alert has this id. */
+/** The id under which the status `outage` is tracked like an alert. No real alert has this id. */
 const OUTAGE = ''
 
 export const NOTIFIED = z.object({
@@ -75,10 +88,10 @@ export const NOTIFIED = z.object({
   alerts: z.array(z.object({ id: z.string(), title: z.string() })),
 })
 
-/** An alert that was seen lately. `totalMs` is the time without its pauses. */
+/** An alert that was firing recently. `totalMs` is how long it has fired, not counting its pauses. */
 interface Seen {
   readonly alert: SharedAlert
-  /** The balancers that have had the alert. Only they can tell its end. */
+  /** The balancers that have reported the alert. Only these balancers can confirm that it has ended. */
   readonly nodes: ReadonlySet<string>
   readonly totalMs: number
   readonly lastMs: number
@@ -89,7 +102,7 @@ export class Notifier {
   readonly #stopped = new AbortController()
   readonly #seen = new Map<string, Seen>()
   #notified: Notified | undefined
-  /** The time at which `#notified` was taken over. Its alerts count as seen then. */
+  /** The time at which `#notified` was set. Its alerts are treated as last seen at this time. */
   #notifiedAtMs = 0
   #dueSinceMs: number | undefined
   #retry = { failures: 0, atMs: 0 }
@@ -103,7 +116,10 @@ export class Notifier {
     return this.#notified
   }
 
-  /** Goes on where the previous agent has ended. Without its file, errors are sent again. */
+  /**
+   * Loads the last notification from the previous agent's file. Without that file, errors are sent
+   * again.
+   */
   async load(): Promise<void> {
     const notified = await this.#deps.file.read().catch(() => undefined)
     this.#notified = notified && {
@@ -113,7 +129,10 @@ export class Notifier {
     this.#notifiedAtMs = this.#deps.clock.nowMs()
   }
 
-  /** Call this each second. Never rejects. Resolves when the command has ended, if this call has started it. */
+  /**
+   * Tracks the errors, and runs the command if a notification is due. Call this each second. Never
+   * rejects. If it runs the command, it resolves when the command has ended.
+   */
   async update(state: NotifierInput): Promise<void> {
     const nowMs = this.#deps.clock.nowMs()
     for (const notified of state.notified)
@@ -181,7 +200,10 @@ export class Notifier {
     }
   }
 
-  /** A message that only comes back from another balancer looks a little newer each time. */
+  /**
+   * Stores a notification as the last one that was sent. Ignores it if its alerts are unchanged, because
+   * the same notification looks a little newer each time it returns from another balancer.
+   */
   #adopt(notified: Notified): void {
     if (JSON.stringify(notified.alerts) === JSON.stringify(this.#notified?.alerts)) return
     this.#notified = notified
@@ -242,7 +264,10 @@ function statusOf(alerts: Notified['alerts']): Status {
   return alerts.every(isAlert) ? 'degraded' : 'outage'
 }
 
-/** The first line has the news. During an outage, it has the impact on users. */
+/**
+ * Makes the content of a notification. Its `summary` says which alerts have begun or ended. During an
+ * outage, `summary` gives the impact on users instead.
+ */
 function wordsOf(
   summary: Summary,
   status: Status,

@@ -19,30 +19,39 @@ export type DatedBalancerView = NamedImpact &
   Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
 
 /**
- * The interval of questions, for each status. A request can get lost, so it is repeated, and a view counts
- * only for some intervals.
+ * The interval at which the other balancers are asked for their views, for each status. Polling is
+ * needed because a request can get lost. A view expires after `VALID_REPEATS` intervals.
  */
 const REPEAT_MS = { ok: 60_000, degraded: 10_000, outage: 2_000, unknown: 0 }
-/** A view counts for this many repeats. */
+/** A view expires after this many intervals of `REPEAT_MS`. */
 const VALID_REPEATS = 4
-/** A balancer is not heard after this many questions without an answer. */
+/** A balancer counts as unreachable after this many unanswered requests in a row. */
 const MISSES_MIN = 2
-/** The limit of questions that follow each other without a pause. */
+/** An unanswered request is retried without a pause up to this many times. */
 const RETRIES_MAX = 5
 /** The pause between two questions while the rates of the other balancers are needed. */
 const WATCHED_MS = 2_000
 const TIMEOUT_MS = 1_000
-/** Any member can say that it is a balancer. */
+/**
+ * The maximum number of balancers that are asked. A limit is needed, because any member can claim to be
+ * a balancer.
+ */
 const BALANCERS_MAX = 16
 
-/** Keeps the views of the other balancers. An idle site without an error and without an open page asks nothing. */
+/**
+ * Keeps the views of the other balancers. Does not poll them while there is no traffic, no error and no
+ * open dashboard.
+ */
 export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
   readonly #heard = new Map<string, { readonly view: DatedBalancerView; readonly atMs: number }>()
   /** The number of questions that each balancer has not answered, since its last answer. */
   readonly #misses = new Map<string, number>()
-  /** The balancers that are being asked because they have changed. True: one has changed again since then. */
+  /**
+   * The balancers that have announced a change, and whose new view is being fetched. The value is true
+   * if the balancer has announced another change in the meantime.
+   */
   readonly #following = new Map<string, boolean>()
   #told = { key: '', atMs: Number.NEGATIVE_INFINITY }
 
@@ -51,7 +60,10 @@ export class OtherBalancerViews {
     this.#onChange = onChange
   }
 
-  /** @param ageMsMax older views do not count. Default: all that are still valid */
+  /**
+   * Returns the last views of the other alive balancers.
+   * @param ageMsMax leaves out views that are older. Default: leaves out only expired views
+   */
   views(ageMsMax?: number): DatedBalancerView[] {
     const { serf, clock } = this.#deps
     const alive = otherBalancers(serf)
@@ -64,7 +76,10 @@ export class OtherBalancerViews {
       .map(({ view }) => view)
   }
 
-  /** Lists the balancers that have answered before, and do not now. The ring needs some seconds more to see that. */
+  /**
+   * Lists the balancers that have stopped answering. Gossip needs some seconds longer to mark them as
+   * failed.
+   */
   unheard(): string[] {
     const alive = otherBalancers(this.#deps.serf)
     for (const name of this.#misses.keys()) if (!alive.includes(name)) this.#misses.delete(name)
@@ -73,7 +88,7 @@ export class OtherBalancerViews {
       .map(([name]) => name)
   }
 
-  /** Asks a balancer that says that its view has changed. Never throws. */
+  /** Fetches the view of a balancer that has announced a change. Never throws. */
   async follow(name: string): Promise<void> {
     if (!otherBalancers(this.#deps.serf).includes(name)) return
     if (this.#following.has(name)) return void this.#following.set(name, true)
@@ -84,7 +99,10 @@ export class OtherBalancerViews {
     this.#following.delete(name)
   }
 
-  /** Asks the others if their views are old or needed, and tells them if this one has changed. Never throws. */
+  /**
+   * Fetches the views of the other balancers when they are old or needed. The same request announces a
+   * change of this balancer's own view. Never throws.
+   */
   async exchange(own: DatedBalancerView, needsRates: boolean): Promise<void> {
     const { serf, clock } = this.#deps
     const others = otherBalancers(serf)
@@ -147,7 +165,7 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
   }
 }
 
-/** Turns the times of a view into ages. */
+/** Converts a view for sending to another balancer. Its wall clock times become ages. */
 export function toAnswer(view: DatedBalancerView, nowMs: number): BalancerView {
   const { balancer: _, sinceMs, untilMs, gapSinceMs, gapUntilMs, notified, ...rest } = view
   const ago = (ms: number) => Math.max(0, Math.round(nowMs - ms))

@@ -72,7 +72,10 @@ export function poolsFor(
   })
 }
 
-/** A weight means something only beside another one. */
+/**
+ * Removes the weights from the servers of a pool if all weights are equal. Only differences are of
+ * interest.
+ */
 function withTellingWeights(servers: readonly ReportServer[]): readonly ReportServer[] {
   const weights = new Set(servers.flatMap(({ weight }) => weight ?? []))
   return weights.size > 1 ? servers : servers.map(server => ({ ...server, weight: undefined }))
@@ -91,7 +94,9 @@ function backupFor({ pool, name, address, isUp }: BackupServer): ReportServer {
   }
 }
 
-/** Lists the containers that ask for requests, and have no pool for them. Undefined if there is none. */
+/**
+ * Lists the containers whose labels ask for a route, but that got no pool. Undefined if there is none.
+ */
 export function refusalsFor(facts: Facts): ReportRefusal[] | undefined {
   const labeledServers = (facts.containers ?? []).filter(isRefused)
   const worstFirst = labeledServers.toSorted(
@@ -113,7 +118,10 @@ export function isRefused(labeled: Case['labeled']): boolean {
   )
 }
 
-/** True for a server that HAProxy should have: its service is not ready, and its member has not left or is drained. */
+/**
+ * True if the report should list a server that HAProxy does not have, for example because its service is
+ * not ready. The server of a member that has left is listed only if it is drained.
+ */
 function isMissing(about: Case): boolean {
   const { member, service, labeled } = about
   if (labeled !== undefined) return true
@@ -196,7 +204,9 @@ export function serverOf({ about, root }: Alert): string | undefined {
   return subject === undefined || pool === undefined ? undefined : idOf(pool, subject)
 }
 
-/** Returns a sentence that names the servers that take the requests of a server that is out. */
+/**
+ * For a server that is out of traffic, returns a sentence such as `web-2 and web-3 carry the traffic.`
+ */
 export function remainingServers(pools: readonly ReportPool[], id: string | undefined): string {
   const servers = pools.find(pool =>
     pool.servers.some(server => server.id === id && server.state !== 'ready'),
@@ -209,7 +219,7 @@ export function remainingServers(pools: readonly ReportPool[], id: string | unde
   return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
 }
 
-/** Sums up a ring without trouble. */
+/** Returns the summary's detail for the status `ok`, such as `3 of 3 servers take traffic.` */
 export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts): string {
   const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
   if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'
@@ -286,8 +296,9 @@ export function sharedAddressesFor(
 }
 
 /**
- * Returns the reports of a pool's providers. While the engine does not answer, the last containers are
- * still listed, and only an alert tells that.
+ * Returns the providers' reports, with `docker` marked as `unknown` while the engine does not answer.
+ * That provider still lists its last containers then, so the state is taken from the alert
+ * `containers-unseen`.
  */
 export function providersFor(
   providers: readonly ReportProvider[],
@@ -307,7 +318,7 @@ export function addressesFor({ frontends }: BalancerSettings): string[] {
   return binds.map(bind => bind.split(' ')[0] as string) // parameters can follow the address
 }
 
-/** Lists the pool of each host name and path, with the end of its certificate. */
+/** Lists each route (host name and path) with its pool and the expiry time of its certificate. */
 export function routesFor(
   { frontends }: BalancerSettings,
   certificates: readonly CertificateMessage[],

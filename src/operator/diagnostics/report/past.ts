@@ -12,10 +12,13 @@ import { type Impact, IMPACTS } from '../alerts/impacts.ts'
 import { Timeline } from './timeline.ts'
 import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
 
-/** Limits for the memory, together about 15 MB. Older times come from the event log. */
+/** Limits for the history in memory, together about 15 MB. Older history is read from the event log. */
 const SUMMARIES_MAX = 7_200
 const ROWS_MAX = 40_000
-/** The shortest pause between two records. One for each failed request would push all others out of the event log. */
+/**
+ * The shortest pause between two event log records for minor changes of the summary. A record for each
+ * failed request would push all other records out of the event log.
+ */
 const RECORD_PAUSE_MS = 60_000
 /** After this time, even a fault without a known cause goes into the event log. */
 const NOTABLE_MS = 10_000
@@ -54,7 +57,9 @@ export class Past {
     this.#lastJson = { summary, report: reportJson }
   }
 
-  /** Marks a time without an agent. Call it before the first summary after that time. */
+  /**
+   * Records a period in which the agent did not run. Call it before the first summary after that period.
+   */
   addGap(node: string, gap: Gap): void {
     const summary = summaryOfGap(node, gap)
     this.#summaries.add(gap.sinceMs, summary)
@@ -102,7 +107,11 @@ export class Past {
     return { ...summaryIn(record), detail }
   }
 
-  /** @param now gives the parts that the event log does not have. @throws NotFoundError */
+  /**
+   * Returns the report as it was at `atMs`.
+   * @param now the current report. It supplies the parts that the event log does not store
+   * @throws NotFoundError if nothing is known of that time
+   */
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const summary = await this.summaryAt(atMs)
     if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
@@ -145,7 +154,10 @@ function summaryIn({ status, title, impact, detail, sinceMs }: Summary): Summary
   return { status, title, impact, detail, sinceMs }
 }
 
-/** A quiet site has requests in one minute, and none in the next. That is not worth a record. */
+/**
+ * Gives both summaries without trouble the same text. They differ only in whether requests came lately.
+ * On a quiet site that changes from minute to minute, and is not worth a record.
+ */
 function withoutEvidence(summary: Summary): Summary {
   const isCalm = [ALL_IS_WELL, NO_TROUBLE].includes(summary.title)
   return isCalm ? { ...summary, title: NO_TROUBLE, impact: '' } : summary

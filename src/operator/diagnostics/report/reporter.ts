@@ -71,24 +71,33 @@ export interface ReporterDeps {
   readonly lastApply: () => HealthReport['lastApply']
 }
 
-/** Changes often come together. This pause makes one pass of them. Large rings pause longer. */
+/**
+ * The pause before a pass (one update of the report), so that one pass handles a burst of changes. Large
+ * rings pause longer.
+ */
 const PASS_PAUSE_MS = 50
-/** The same from 1,000 servers. A pass then costs as much as a change in HAProxy, which is more urgent. */
+/**
+ * Replaces `PASS_PAUSE_MS` above 1,000 servers. A pass then costs as much as a change in HAProxy, and
+ * that change is more urgent.
+ */
 const HUGE_PASS_PAUSE_MS = 200
 /** Up to this many servers are reported each second. Larger rings are reported less often. */
 const SERVERS_PER_SECOND = 40
 /**
- * The highest number of servers that are reported in a second. A pass over 5,000 servers reads 4 MB, and
- * delays changes.
+ * The upper limit of servers reported per second, which slows the reports of very large rings. A pass
+ * over 5,000 servers reads 4 MB, and delays changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no error, no job and no change. */
 const QUIET_PASS_SECONDS = 10
-/** An agent with an alert is asked again after this time. `watched`: a page is open. */
+/**
+ * An agent with an alert is asked for its facts again after this time. `watched` applies while a
+ * dashboard is open.
+ */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** `muster top` does not keep a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000
-/** The rate of another balancer counts for this long. */
+/** The request rate that another balancer has reported is valid for this long. */
 const RATE_VALID_MS = 5_000
 const ALERTS_MAX = 20
 
@@ -105,7 +114,7 @@ export class Reporter {
   readonly #isLinkDown: () => boolean
   #cutOff: readonly RequestAlert[] = []
   #alerts: readonly Alert[] = []
-  /** The errors of this balancer, as the others get them. */
+  /** The errors of this balancer, in the form that is sent to other balancers. */
   #shared: readonly SharedAlert[] = []
   /** The balancers that had failed or did not answer in the last pass. */
   #unheard: readonly string[] = []
@@ -127,7 +136,7 @@ export class Reporter {
   readonly #passQueue = new JobQueue()
   #passLoop: Promise<void> | undefined
   #isPassRequested = false
-  /** Defined as soon as the agent begins to stop. */
+  /** The last event for open streams. It is set as soon as the agent begins to stop. */
   #bye: ReportEvent | undefined
 
   constructor(deps: ReporterDeps) {
@@ -192,7 +201,11 @@ export class Reporter {
     this.#listeners.notify(this.#bye)
   }
 
-  /** @param atMs default: now. @throws NotFoundError if nothing is known of that time */
+  /**
+   * Returns the report and the traffic at one time.
+   * @param atMs default: now
+   * @throws NotFoundError if nothing is known of that time
+   */
   async moment(atMs?: number): Promise<ReportMoment> {
     this.#askedAtMs = this.#deps.sources.clock.nowMs()
     const { traffic } = this.#deps
@@ -206,7 +219,10 @@ export class Reporter {
     return this.#now().report
   }
 
-  /** Looks again, so that the answer is as new as the alerts of `muster status`. */
+  /**
+   * Updates the report, and returns its summary. So the summary is as fresh as the alerts of
+   * `muster status`.
+   */
   async summary(): Promise<Summary> {
     await this.#passQueue.run(() => this.#pass())
     return this.#now().report.summary
@@ -216,7 +232,10 @@ export class Reporter {
     return this.#deps.balancing.metrics.history()
   }
 
-  /** Calls `listener` at once with `report`, then with each event. @returns a function that ends this */
+  /**
+   * Calls `listener` at once with the current report, then with each event.
+   * @returns a function that removes the listener
+   */
   watch(listener: (event: ReportEvent) => void): () => void {
     const sample = this.#sample()
     // The other balancers may not have been asked for long. Then their metrics follow in a moment.
@@ -236,7 +255,7 @@ export class Reporter {
     }
   }
 
-  /** Returns the alerts that the requests show. */
+  /** Returns the alerts that are derived from this balancer's requests, and `cut-off` if it applies. */
   raised(): RequestAlert[] {
     return [...this.#tracker.traffic.alerts(), ...this.#cutOff]
   }
@@ -260,7 +279,10 @@ export class Reporter {
     return this.#tracker.firing.sinceOf(id)
   }
 
-  /** Answers `GET /v1/view`. @param changed a balancer that has news */
+  /**
+   * Answers `GET /v1/view`.
+   * @param changed the name of a balancer whose own view has changed. That view is then fetched
+   */
   view(changed: string | undefined): BalancerView {
     if (changed !== undefined) void this.#others.follow(changed)
     return toAnswer(this.#ownView(), this.#wallMs())
@@ -332,7 +354,10 @@ export class Reporter {
     })
   }
 
-  /** The first active balancer that this agent sees is no move. */
+  /**
+   * Counts the moves of each shared address. The first holder that this agent sees is not counted as a
+   * move.
+   */
   #countMove(record: EventLogRecord): void {
     if (record.kind === 'address' && 'from' in record.why && record.why.from !== undefined)
       this.#moves.set(record.address, (this.#moves.get(record.address) ?? 0) + 1)
@@ -418,7 +443,10 @@ export class Reporter {
       this.#listeners.notify({ event: 'report', data: { ...this.#moment, traffic: this.#sample() } })
   }
 
-  /** Adds to the facts whether this balancer is cut off. Checks and questions show that sooner than the ring. */
+  /**
+   * Collects the facts, and adds the alert `cut-off` if this balancer has lost its network. Health
+   * checks and requests to other balancers show that sooner than gossip does.
+   */
   async #collectFacts(): Promise<Facts> {
     const { sources } = this.#deps
     const fileProblem = () => Promise.resolve(undefined) // a check of the files would start HAProxy
@@ -441,7 +469,10 @@ export class Reporter {
     return [...failed.map(({ name }) => name), ...this.#others.unheard()]
   }
 
-  /** Says why HAProxy has not answered. A process that runs may only be too busy. */
+  /**
+   * Classifies why HAProxy has not answered. `halted`: its process is gone or frozen. `silent`: its
+   * process runs, and may only be too busy.
+   */
   #silenceOfHaproxy(): 'halted' | 'silent' {
     const { workerPid } = this.#deps.balancing.status().haproxy
     const state = workerPid === undefined ? undefined : readProcess(workerPid)?.state

@@ -45,13 +45,16 @@ const SLOW_PATHS_MAX = 32
 const SERVERS_MAX = 20_000
 const rate = z.number().min(0).max(1e12)
 
-/** One second of a pool or server. */
+/** The traffic of a pool or server in one second. */
 interface Part extends Omit<TrafficMetrics, 'times'> {
-  /** The times of the newest answers, and the length of the time in which they came. */
+  /** The histogram of recent response times, and the length of the period that it covers. */
   readonly window?: { readonly times: Histogram; readonly windowMs: number } | undefined
 }
 
-/** A list of values is short, so the seconds of the last hour need little memory. */
+/**
+ * Parses a `Part` from a JSON array. An array is shorter than an object, so the samples of the last hour
+ * need little memory.
+ */
 const PartJson: z.ZodType<Part> = z
   .tuple([rate, rate, count, count.nullable(), z.tuple([HistogramJson, count]).nullable()])
   .transform(([requests, failed, waiting, answerMs, window]) => ({
@@ -68,7 +71,10 @@ const partsByName = (sizeMax: number) =>
     .max(sizeMax)
     .transform(parts => new Map(parts))
 
-/** One second of one balancer. `pools` also has `ALL`. The keys of `servers` are their ids. */
+/**
+ * The traffic of one balancer in one second. In `pools`, the key `ALL` holds the total. The keys of
+ * `servers` are server ids.
+ */
 const OwnTraffic = z.object({
   pools: partsByName(POOLS_MAX),
   servers: partsByName(SERVERS_MAX).optional(),
@@ -77,21 +83,27 @@ type OwnTraffic = z.output<typeof OwnTraffic>
 
 /** The longest wait for another balancer. Its answer may still come. */
 const WAIT_MS = 700
-/** The time for which an answer counts. So one late answer does not make a balancer missing. */
+/**
+ * A balancer's answer stays valid for this long. So one late answer does not mark the balancer as
+ * missing.
+ */
 const ANSWER_VALID_MS = 3_500
-/** The limits of the look back: every tenth second is kept, up to a total number of characters. */
+/**
+ * The limits of the traffic history in memory: one sample every ten seconds, up to a total size of their
+ * JSON.
+ */
 const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
 
 /**
- * The traffic of all balancers. Each one keeps only its own, and asks the others while somebody looks.
- * So nothing is sent while no page is open.
+ * Adds up the traffic of all balancers. Each balancer stores only its own traffic, and fetches that of
+ * the others on demand. So nothing is sent while no dashboard is open.
  */
 export class RingTraffic {
   readonly #deps: RingTrafficDeps
   readonly #past = new Timeline<{ readonly atMs: number; readonly json: string }>(PAST.charactersMax)
   readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
   readonly #asking = new Map<string, Promise<void>>()
-  /** Undefined while HAProxy does not answer. */
+  /** The newest sample. Undefined while HAProxy does not answer. */
   #sample: Sample | undefined
   #pools: readonly ReportPool[] = []
   #hasLog = true
@@ -101,7 +113,10 @@ export class RingTraffic {
     this.#deps = deps
   }
 
-  /** Call this each second. @param pools give the servers their ids */
+  /**
+   * Adds this balancer's newest sample. Call this each second.
+   * @param pools the report's pools, which supply the ids of the servers
+   */
   add(sample: Sample | undefined, pools: readonly ReportPool[]): void {
     this.#sample = sample
     this.#pools = pools
@@ -133,8 +148,8 @@ export class RingTraffic {
   }
 
   /**
-   * Returns the last second, with the answers to the last `ask`.
-   * @param rates the requests a second of balancers that can only be heard by gossip
+   * Returns the traffic of the last second: this balancer's sample, plus the answers to the last `ask`.
+   * @param rates request rates by balancer, used for the balancers whose traffic is missing
    */
   now(withServers = true, rates: Readonly<Record<string, number>> = {}): TrafficSample {
     const { clock } = this.#deps
@@ -152,7 +167,7 @@ export class RingTraffic {
     }
   }
 
-  /** Returns a second of the last hour. Undefined if no balancer has measured it. */
+  /** Returns the traffic at a time in the last hour. Undefined if no balancer has measured it. */
   async at(atMs: number): Promise<TrafficSample | undefined> {
     const request = { ago: this.#agoMs(atMs) }
     const others = await Promise.all(
@@ -192,7 +207,7 @@ export class RingTraffic {
     return ownMetricsJson(await this.#ownMetrics(query))
   }
 
-  /** Asks all balancers, also this one. */
+  /** Collects the metrics of all balancers, including this one. */
   metrics(query: MetricQuery): Promise<AllMetrics> {
     return askForMetrics(this.#deps, query, this.#ownMetrics(query))
   }
@@ -286,7 +301,7 @@ export class RingTraffic {
   }
 }
 
-/** Writes a second so that the schema `OwnTraffic` can read it. */
+/** Converts the traffic of one second to the JSON form that the schema `OwnTraffic` parses. */
 function ownTrafficJson({ pools, servers }: OwnTraffic) {
   const jsonOf = (parts: ReadonlyMap<string, Part>, sizeMax: number) =>
     [...parts]
@@ -304,7 +319,10 @@ function ownTrafficJson({ pools, servers }: OwnTraffic) {
   return { pools: jsonOf(pools, POOLS_MAX), servers: servers && jsonOf(servers, SERVERS_MAX) }
 }
 
-/** @param parts one of each balancer */
+/**
+ * Adds up the traffic of one pool or server over all balancers.
+ * @param parts one part from each balancer
+ */
 function sumParts(parts: readonly Part[]): TrafficMetrics {
   const rounded = (rate: number) => Math.round(rate * 10) / 10
   // A slow server has a mean although it may have no request now.

@@ -20,13 +20,13 @@ export type NamedImpact = BalancerImpact & {
 }
 
 export const ALL_IS_WELL = 'All is well.'
-/** The summary without an alert, and without a request that proves more. */
+/** The summary's title if there is no alert, but also no proof that requests are answered. */
 export const NO_TROUBLE = 'No trouble is known.'
-/** Two balancers count the same moment up to this much apart. */
+/** The tolerance for comparing the times of two balancers. Times up to this far apart count as equal. */
 const APART_MS = 3_000
 /**
- * The shortest gap that is always named. A shorter one, such as that of `muster handover`, is named only
- * where it makes a count incomplete.
+ * The summary always mentions a gap (a time without a running agent) of at least this length. A shorter
+ * gap, such as that of `muster handover`, is mentioned only if it makes a count incomplete.
  */
 const NOTABLE_GAP_MS = 5_000
 
@@ -38,9 +38,9 @@ const UNAFFECTED: Readonly<Record<Evidence, string>> = {
 }
 
 /**
- * The balancer with the worst impact gives the words. The numbers are sums of the balancers that have had
- * the fault at the same time.
- * @param all at least one. The first one is preferred, and is not named as the source
+ * Makes the ring's summary. The text comes from the balancer with the worst impact. The counts are
+ * summed over the balancers that had the fault at the same time.
+ * @param all at least one balancer. The first one wins a tie, and its text gets no "Seen by"
  */
 export function summaryOf(all: readonly NamedImpact[]): Summary {
   const worst = all.toSorted(worstFirst)[0] as NamedImpact
@@ -122,7 +122,7 @@ function sumOfBalancers(worst: NamedImpact, all: readonly NamedImpact[]) {
   return {
     ...worst,
     evidence: EVIDENCE.find(kind => all.some(({ evidence }) => evidence === kind)) ?? 'nothing',
-    /** The balancer that gets no requests through, if there are several. */
+    /** The balancer to name in "No request gets through". Empty if there is only one balancer. */
     through: all.length > 1 || worst.unseen !== '' ? (down ?? worst).balancer : '',
     uncounted:
       hurt.length === 0 ? '' : (hurt.find(({ unseen }) => unseen)?.unseen ?? withGap?.balancer ?? ''),

@@ -1,6 +1,9 @@
 const HOUR_MS = 3_600_000
 
-/** Values of the last hour. Each one holds until the next. If their weights exceed the limit, the oldest go. */
+/**
+ * Stores the values of the last hour. Each value is valid until the next one. If the sum of their
+ * weights exceeds the limit, the oldest values are dropped.
+ */
 export class Timeline<T> {
   readonly #entries: { readonly atMs: number; readonly value: T; readonly weight: number }[] = []
   readonly #weightMax: number

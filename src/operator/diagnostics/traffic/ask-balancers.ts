@@ -1,4 +1,4 @@
-/** Asks other balancers for their metrics. Their answers can be anything. */
+/** Asks other balancers for their metrics. Their answers are not trusted, so they are validated. */
 import * as z from 'zod'
 import {
   InvalidAnswerError,
@@ -20,7 +20,10 @@ export interface AskDeps {
   readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
 }
 
-/** Any member can say that it is a balancer. */
+/**
+ * The maximum number of balancers that are asked. A limit is needed, because any member can claim to be
+ * a balancer.
+ */
 const BALANCERS_MAX = 16
 /** The time limit for an answer. It is short, because a person waits. */
 export const ANSWER_MS_MAX = 3_000
@@ -43,7 +46,7 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
     })
 }
 
-/** Never throws. */
+/** Asks one balancer. Returns its validated answer, or the reason why there is none. Never throws. */
 export async function askBalancer<
   E extends 'GET /v1/own-traffic' | 'GET /v1/own-metrics',
   T extends object,
@@ -63,7 +66,10 @@ export async function askBalancer<
   }
 }
 
-/** Never throws. @param own the metrics of this node, if it is a balancer */
+/**
+ * Collects the metrics of all balancers, and lists the balancers that gave none. Never throws.
+ * @param own the metrics of this node, if it is a balancer
+ */
 export async function askForMetrics(
   deps: AskDeps,
   query: MetricQuery,

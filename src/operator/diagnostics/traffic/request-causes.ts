@@ -5,7 +5,10 @@ import { RECENT_MS } from '../alerts/cases.ts'
 import type { RequestCause } from '../alerts/request-alert.ts'
 
 const KEPT_MAX = 200
-/** Visitors choose the paths. So a sentence has only their beginning, and nothing that a shell would run. */
+/**
+ * The length limit for a request's method and path in a sentence. Paths are untrusted, so `nameOf` cuts
+ * them, and replaces characters that are special to a shell.
+ */
 const PATH_LENGTH_MAX = 80
 
 /** Remembers why requests have ended early in the last ten minutes, so that a sentence can name them. */

@@ -25,8 +25,8 @@ export interface AllMetrics {
 }
 
 /**
- * The shortest missing time that is a gap. A sample belongs to the step in which it ends, so a complete
- * step can lack one or two samples.
+ * Missing time counts as a gap from this length. A sample belongs to the step in which it ends, so even
+ * a complete step can lack one or two samples.
  */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20
@@ -120,7 +120,10 @@ function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', s
   } satisfies MetricSeries
 }
 
-/** @param slots one of each balancer */
+/**
+ * Adds up the traffic of a pool in one time step, as a point of a chart.
+ * @param slots one slot from each balancer
+ */
 function pointOf(slots: readonly Slot[], pool: string): Omit<MetricPoint, 'atMs'> {
   const parts = slots.map(({ pools, measuredMs }) => {
     const tally = pools.get(pool) ?? emptyTally()
@@ -138,7 +141,10 @@ function pointOf(slots: readonly Slot[], pool: string): Omit<MetricPoint, 'atMs'
   }
 }
 
-/** Returns for how long a balancer has counted nothing between two times of its own clock. */
+/**
+ * Returns how much of a period a balancer has not measured. `beginMs` and `endMs` are times of that
+ * balancer's clock.
+ */
 function gapIn(metrics: OwnMetrics, beginMs: number, endMs: number, slot: Slot | undefined): number {
   const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
   const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)

@@ -1,29 +1,43 @@
 import type { RequestAlert } from '../alerts/request-alert.ts'
 
-/** A site is busy with this many requests a second, for a minute, with hardly a pause. */
+/**
+ * A site counts as busy if it averages `rateMin` requests a second over `seconds`, and has requests in
+ * at least `activeSecondsMin` of these seconds.
+ */
 const BUSY = { rateMin: 10, seconds: 60, activeSecondsMin: 55 }
-/** Real visitors come for this long, and from this many addresses in a minute. A load test or a scanner does not. */
+/**
+ * Traffic counts as real visitors if it has lasted `msMin`, and came from at least `addressesMin`
+ * addresses in a minute. A load test or a scanner does not meet both limits.
+ */
 const VISITORS = { msMin: 15 * 60_000, addressesMin: 10 }
 const SILENT_SECONDS = 5
 /** The time after which a silence counts as the site's normal state. */
 const SILENCE_MS_MAX = 3_600_000
 
-/** Traffic that has ended at once. `rate`: requests a second before that. */
+/** Traffic that has stopped suddenly. `rate` is the number of requests a second before the stop. */
 export interface EndedTraffic {
   readonly atMs: number
   readonly rate: number
   readonly addresses: number
 }
 
-/** Notices that a busy site suddenly gets no requests. Only the silence of real visitors is an alert. */
+/**
+ * Detects that a busy site suddenly gets no requests. Raises an alert only if the traffic came from real
+ * visitors.
+ */
 export class Silence {
-  /** The last minute, and the seconds of a silence. */
+  /**
+   * The traffic of each recent second: one minute, plus the seconds that are needed to detect a silence.
+   */
   #seconds: readonly { readonly rate: number; readonly addresses: number }[] = []
   #busySinceMs: number | undefined
   #silence: (EndedTraffic & { readonly wereVisitors: boolean }) | undefined
   #news: EndedTraffic | undefined
 
-  /** True if a busy site has had no request for two seconds. Another balancer may have them. */
+  /**
+   * True if a busy site has had no request for two seconds. The traffic may have moved to another
+   * balancer.
+   */
   get isBeginning(): boolean {
     return this.#rateBefore(2) !== undefined
   }
@@ -52,14 +66,17 @@ export class Silence {
     return this.#silence?.wereVisitors ? [{ code: 'no-requests', rate: this.#silence.rate }] : []
   }
 
-  /** Returns traffic that has ended without an alert, once. */
+  /** Returns traffic that has stopped without raising an alert. Each stop is returned only once. */
   takeNews(): EndedTraffic | undefined {
     const news = this.#news
     this.#news = undefined
     return news
   }
 
-  /** Returns the mean rate of a busy minute, if the last `seconds` after it had no request. */
+  /**
+   * If the last `seconds` had no request, and the minute before them was busy, returns that minute's
+   * mean rate.
+   */
   #rateBefore(seconds: number): number | undefined {
     const rates = this.#seconds.map(({ rate }) => rate)
     const before = rates.slice(-BUSY.seconds - seconds, -seconds)

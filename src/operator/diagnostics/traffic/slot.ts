@@ -1,4 +1,7 @@
-/** The traffic of one balancer in one step of time. Slots can be added. They are the same on disk and between agents. */
+/**
+ * A slot is the traffic of one balancer in one time step. Slots can be summed. They have the same format
+ * on disk and between agents.
+ */
 import * as z from 'zod'
 import {
   addTo,
@@ -40,9 +43,12 @@ export interface Slot {
 /** The name that stands for all pools together. No pool can have it. */
 export const ALL = ''
 export const POOLS_MAX = 2_000
-/** The kinds of failures, and the slow paths, of a pool in memory. */
+/** For each pool, at most this many kinds of failures, and this many slow paths, are kept in memory. */
 const FAILURES_MAX = 64
-/** The same in a written slot. Its pools share `together`. */
+/**
+ * The limits for the kinds of failures in a serialized slot. Its pools share `together` equally, but
+ * each pool's limit stays between `min` and `max`. Slow paths get half of that limit.
+ */
 const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
 
 export const count = z.int().min(0)
@@ -74,7 +80,7 @@ export const SlotJson = z
     }),
   )
 
-/** Writes a slot as lists of values. With the names of the fields, a week would not fit into the files. */
+/** Serializes a slot as arrays. With field names, a week of slots would not fit into the files. */
 export function slotJson({ atMs, measuredMs, isSampled, pools }: Slot): unknown[] {
   const { min, max, together } = WRITTEN_FAILURES
   const failing = [...pools.values()].filter(
@@ -119,7 +125,7 @@ export function addSlot(
   }
 }
 
-/** Changes and returns `sum`. */
+/** Adds `tally` to `sum` in place, and returns `sum`. */
 export function addTally(sum: Tally, tally: Tally): Tally {
   sum.requests += tally.requests
   sum.failed += tally.failed

@@ -19,7 +19,10 @@ import {
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 
-/** `shortStepMs` is for the series of each pool. */
+/**
+ * The length and the step size of each chart range. `shortStepMs` is the coarser step for the short
+ * series that is made for each pool.
+ */
 export const STEPS = {
   '10m': { rangeMs: 10 * MINUTE_MS, stepMs: 10_000, shortStepMs: 20_000 },
   '1h': { rangeMs: HOUR_MS, stepMs: 10_000, shortStepMs: 2 * MINUTE_MS },
@@ -37,7 +40,10 @@ const SLOTS_MAX = 400
 export const OwnMetrics = z.object({
   /** The time of the answer, by that balancer's clock. */
   untilMs: count,
-  /** The time of its oldest metrics. Before it, nothing is missing: the balancer may be new. */
+  /**
+   * The time of the balancer's oldest metrics. The time before it is not a gap, because the balancer may
+   * be new.
+   */
   sinceMs: count.optional(),
   /** One slot for each step, with only the pool of the question, and without failures. */
   steps: z.array(SlotJson).max(SLOTS_MAX),
@@ -74,7 +80,10 @@ interface Tier {
   open: Slot | undefined
 }
 
-/** A killed agent loses only its last 10 s. The longer steps that it had begun are made again from the finest. */
+/**
+ * Stores this balancer's traffic on disk, in three resolutions. A killed agent loses only its last 10 s,
+ * because unfinished coarser steps are rebuilt from the finest steps.
+ */
 export class TrafficStore implements AsyncDisposable {
   readonly #deps: { readonly clock: Clock; readonly log: Log }
   readonly #tiers: readonly Tier[]
@@ -93,7 +102,10 @@ export class TrafficStore implements AsyncDisposable {
     })
   }
 
-  /** Call this before `add`. Never throws. */
+  /**
+   * Rebuilds the unfinished coarser steps from the finest steps on disk. Call this before `add`. Never
+   * throws.
+   */
   async load(): Promise<void> {
     const [finest, ...longer] = this.#tiers as [Tier, ...Tier[]]
     const lastLines: string[] = []
@@ -115,7 +127,7 @@ export class TrafficStore implements AsyncDisposable {
     for (const tier of this.#tiers) this.#addTo(tier, slot)
   }
 
-  /** Never throws. What cannot be read is a gap. */
+  /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
   async metrics({ range, pool = ALL, each = false }: MetricQuery): Promise<OwnMetrics> {
     const { rangeMs, stepMs, shortStepMs } = STEPS[range]
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
@@ -198,7 +210,10 @@ function lineOf(slot: Slot): string {
   return JSON.stringify(slotJson(slot))
 }
 
-/** A line begins with its time, so most lines need not be parsed. @returns NaN for a damaged line */
+/**
+ * Reads the time at the start of a stored line, so that lines outside a range need no JSON parsing.
+ * @returns NaN for a damaged line
+ */
 function timeIn(line: string): number {
   return Number(/^\[(\d{1,15}),/.exec(line)?.[1])
 }

@@ -13,27 +13,37 @@ import { LASTING_CAUSES, type RequestAlert, type RequestCause } from '../alerts/
 import { RequestCauses } from './request-causes.ts'
 import { Silence } from './silence.ts'
 
-/** A request counts for the status for ten samples. */
+/** The time window of the requests that determine the status. It holds ten samples. */
 export const WINDOW_MS = 9_500
 /**
- * The status is `outage` from this share of a pool's requests. A scanner makes one or two fail, so with
- * so few, the larger share is needed.
+ * The thresholds for the status `outage`: at least `shareMin` of a pool's requests fail. With fewer than
+ * `countMin` failures, `shareOfFewMin` applies instead, because a scanner can cause one or two failures.
  */
 const FAILED = { shareMin: 0.05, countMin: 3, shareOfFewMin: 0.25 }
 /**
- * One impatient visitor is no reason for `outage`. Clients that give up or stall count from this many addresses in
- * 10 s, or from this many requests while no answer leaves.
+ * Abandoned requests and stalled uploads count towards `outage` only from this threshold: this many
+ * client addresses in 10 s, or this many abandoned requests while the pool sends no answer. So one
+ * impatient visitor causes no `outage`.
  */
 const ABANDONED_MIN = 3
-/** A proxy in front sends at least this share of all requests, and this many in a minute. */
+/**
+ * The thresholds for the alert `unlisted-proxy`. The suspected proxies must send at least `shareMin` of
+ * all requests, and at least `requestsMin` requests in a minute.
+ */
 const PROXY = { shareMin: 0.5, requestsMin: 3 }
-/** Requests queue in every short peak. A queue counts if it lasts for this many samples. */
+/**
+ * A queue raises an alert only if it lasts for this many samples, because every short peak makes a
+ * queue.
+ */
 const QUEUE_SAMPLES = 3
 /** The share of failed requests is a mean of this many samples, so that it does not jump. */
 const SHARE_SAMPLES = 3
-/** Scanners send a few requests that are not HTTP. An alert needs this many in ten minutes. */
+/**
+ * An alert needs this many unreadable requests in ten minutes. Scanners always send a few that are not
+ * HTTP.
+ */
 const UNREAD_MIN = 10
-/** A good answer is evidence for this long. */
+/** For this long, a successful answer counts as evidence that the site works. */
 const ANSWER_VALID_MS = 60_000
 /** A pool stalls if `requestsMin` requests have come since its last answer, and the first one is `msMin` old. */
 const STALL = { requestsMin: 3, msMin: 3_000 }
@@ -52,7 +62,10 @@ export interface PoolOutcome {
   readonly backup: string | undefined
 }
 
-/** Knows what has happened to the requests of the last seconds, and finds the faults that only they show. */
+/**
+ * Tracks the outcome of the requests of the last seconds, and finds the faults that show only in
+ * requests.
+ */
 export class TrafficWatch {
   readonly silence = new Silence()
   /** The newest is last. */
@@ -151,7 +164,10 @@ export class TrafficWatch {
     return this.#failedAtMs.has(pool)
   }
 
-  /** Call this when an empty pool has a server again. Its last requests say nothing about that server. */
+  /**
+   * Forgets that the pool's last request has failed. Call this when an empty pool has a server again,
+   * because the earlier failure says nothing about the new server.
+   */
   forgetFailure(pool: string): void {
     this.#failedAtMs.delete(pool)
   }

@@ -46,9 +46,10 @@ const TOGETHER_AGE_MS_MAX = 3_600_000
 const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'address'] as const
 
 /**
- * @param searchTerm a name or an address; undefined: this node, and all servers that it knows
- * @param isQuick probes no server, does not read the event log, and reads the files only after an
- * error. Asks no other agent, but uses their last answers
+ * Collects the facts about a search term.
+ * @param searchTerm a name or an address. Undefined means this node, and all servers that it knows
+ * @param isQuick if true, probes no server, skips the event log, and reads the configuration files only
+ * after an error. Also uses the last answers of other agents instead of asking them
  */
 export async function collectFacts(
   sources: Sources,
@@ -134,7 +135,10 @@ function findLocalService({ services, serf, balancer }: Sources, searchTerm: str
   return services().find(({ name }) => name === searchTerm)
 }
 
-/** @param searchTerm undefined: a balancer finds all members, other nodes only themselves */
+/**
+ * Finds the members that the search term concerns. Without a term, a balancer returns all members, and
+ * any other node returns only itself.
+ */
 function findMembers(sources: Sources, searchTerm: string | undefined, own: AgentFacts): SerfMember[] {
   const { serf, balancer } = sources
   const all = serf.members().filter(({ status }) => status !== 'none')
@@ -184,7 +188,10 @@ async function askOthers(
   return { answers: [...answers], silent }
 }
 
-/** Adds the name of the agent that has answered. Nobody can answer in the name of another agent. */
+/**
+ * Marks each fact with the name of the agent that was asked. So no agent can answer in the name of
+ * another.
+ */
 function factsFrom(node: string, { services, pools, servers }: HostFacts): AgentFacts {
   return {
     services: services.map(service => ({ ...service, node })),
@@ -193,7 +200,10 @@ function factsFrom(node: string, { services, pools, servers }: HostFacts): Agent
   }
 }
 
-/** Returns the drains that this balancer has stored, with its own open requests. */
+/**
+ * Returns the drains that this balancer has stored. `sessions` counts only this balancer's open
+ * requests.
+ */
 function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
   return (balancer?.drains.active() ?? []).map(record => {
     const drained = servers.filter(({ pool, name, address }) =>

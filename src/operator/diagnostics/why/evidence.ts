@@ -24,7 +24,10 @@ import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.
 import { toSentence } from '../alerts/to-sentence.ts'
 import { scaleReport } from './scale.ts'
 
-/** A longer list of servers, services or members shows only those with a problem. */
+/**
+ * Up to this many servers, services or members are all shown. Of a longer list, only the entries with a
+ * problem are shown.
+ */
 const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
 
@@ -181,7 +184,7 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
   return block('drain', drain.server, node, facts)
 }
 
-/** The fact `acts` says what outlier detection does. */
+/** Returns the block of facts for a detection. Its field `acts` says what outlier detection is doing. */
 function detectionEvidence(node: string, report: Detection): WhyEvidence {
   const { detector, pool, server } = report
   return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })

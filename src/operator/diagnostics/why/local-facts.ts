@@ -27,7 +27,10 @@ const VARIABLES_MAX = 500
 const NO_REQUESTS = { requests: 0, failed: 0 }
 const BODY_LENGTH_MAX = 200
 
-/** @param probeMs time limit for each probe; 0: no server is probed */
+/**
+ * Collects the facts about this agent's services, servers and pools.
+ * @param probeMs the time limit for each probe. With 0, nothing is probed
+ */
 export async function localFacts(
   sources: Sources,
   probeMs: number,
@@ -224,7 +227,10 @@ function addTraffic(a: Traffic, b: Traffic): Traffic {
   }
 }
 
-/** `acceptsAnyStatus` is true if the check has an `expect`, which only HAProxy evaluates. */
+/**
+ * The target of a probe. `acceptsAnyStatus` is true if the check has an `expect`, because only HAProxy
+ * evaluates that setting.
+ */
 type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
 
 /** Returns a probe like HAProxy's check, unless that needs TLS or the PROXY protocol. */
@@ -260,7 +266,10 @@ async function probeServer(
   }
 }
 
-/** Returns the variables of each service that is ready. Of replicas, one counts. */
+/**
+ * Returns the environment variables of each ready service, with hashed values. Only one replica of each
+ * service is included.
+ */
 export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
   const { name: node, ip } = serf.local()
   const ready = services().filter(

@@ -12,13 +12,16 @@ interface OtherAgentsDeps {
   readonly clock: Clock
 }
 
-/** The time limit is short, because a person may wait. */
+/** The time limit for another agent's answer. It is short, because a person may be waiting. */
 const TIMEOUT_MS = 2_000
 /** The number of agents that are asked in one round. */
 const ASKED_MAX = 16
-/** Agents that are well are asked in turn: each after 5 s, but together at most two a second. */
+/**
+ * The age at which a healthy agent is asked again: at least 5 s. It grows with the ring, so that at most
+ * two healthy agents are asked per second.
+ */
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
-/** The pauses for a member that has never answered. It may be a plain Serf agent. */
+/** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 
 interface Known {
@@ -31,7 +34,10 @@ interface Known {
   readonly answer?: { readonly facts: HostFacts; readonly atMs: number } | undefined
 }
 
-/** Keeps the last facts of each other agent. The summary cannot wait for a question, and all views must have the same facts. */
+/**
+ * Caches the last facts of each other agent. The summary cannot wait for a request over the network, and
+ * all views must show the same facts.
+ */
 export class OtherAgents {
   readonly #deps: OtherAgentsDeps
   readonly #known = new Map<string, Known>()
@@ -75,7 +81,10 @@ export class OtherAgents {
     return { answers, silent: [...failures.keys()] }
   }
 
-  /** Asks the members that need it most, with probes. @returns those that should have answered, and have not */
+  /**
+   * Asks up to `ASKED_MAX` members for their facts, with probes. Members with a problem are asked first.
+   * @returns the names of the asked members that run services, but have not answered
+   */
   async askAll(): Promise<string[]> {
     const likely = this.#members().filter(member => runsServices(member) || this.#mayAnswer(member))
     const silent = await this.#ask(likely, true)
@@ -119,7 +128,10 @@ export class OtherAgents {
     return wasNotable || due.some(isUnwell)
   }
 
-  /** Members that are not well are asked first, then those with the oldest answers. @returns the silent ones */
+  /**
+   * Asks up to `ASKED_MAX` members: first the members with a problem, then those asked longest ago.
+   * @returns the members that have not answered
+   */
   async #ask(
     members: readonly SerfMember[],
     probe: boolean,
@@ -178,12 +190,18 @@ export class OtherAgents {
   }
 }
 
-/** A member without a tag such as `pool.web` or `scale.web` serves no pool, or does not run Muster. */
+/**
+ * True if the member is alive and has a tag such as `pool.web` or `scale.web`. A member without such a
+ * tag serves no pool, or does not run Muster.
+ */
 export function runsServices({ status, tags }: SerfMember): boolean {
   return status === 'alive' && (poolsIn(tags).length > 0 || localReplicasIn(tags).size > 0)
 }
 
-/** Tags are newer than an answer. So a service is left out if the answer calls it ready, and the tags do not. */
+/**
+ * Brings a cached answer up to date: adds `ageMs` to the ages of its services. Also removes a ready
+ * service if the member's tags say that it is not ready, because the tags are newer.
+ */
 function asOfNow(facts: HostFacts, ageMs: number, { tags }: SerfMember): HostFacts {
   const unready = unreadyPoolsIn(tags)
   const services = facts.services

@@ -10,11 +10,14 @@ import type { Sources } from './sources.ts'
 
 /** The time limit for the probes that an agent makes before it answers. */
 const PROBE_MS = 600
-/** The limit of answers that probe servers at the same time. */
+/**
+ * At most this many requests may run probes at the same time. Further requests are answered without
+ * probes.
+ */
 const PROBING_MAX = 4
 /** The limits of the schema `HostFacts`. */
 const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
-/** The limit of errors that an agent tells to another one. */
+/** The maximum number of errors that an agent sends to another agent. */
 export const SHARED_ALERTS_MAX = 100
 
 export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {

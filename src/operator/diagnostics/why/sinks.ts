@@ -23,15 +23,15 @@ interface Deps {
   readonly own: () => readonly SinkStatus[]
 }
 
-/** Other hosts do not tell their targets. */
+/** The status of a sink as an agent sends it to other agents. It lacks the sink's target. */
 type ToldStatus = HostFacts['sinks'][number]
 type HostSink = ToldStatus & { readonly host: string; readonly target?: string }
 
 /** The time for which a sink must fail before it has an alert. A restart of the sink is shorter. */
 const FAILING_MS_MIN = 30_000
 /**
- * The same time for a sink that has never taken a line. It probably has a wrong setting, and somebody waits
- * to hear that.
+ * Replaces `FAILING_MS_MIN` for a sink that has never accepted a line. Such a sink probably has a wrong
+ * setting, and the operator should learn that quickly.
  */
 const FIRST_FAILING_MS_MIN = 3_000
 const BEHIND_MS_MIN = 60_000
@@ -40,7 +40,10 @@ const LOSS_ALERT_MS = 3_600_000
 
 export class SinkWatch {
   readonly #deps: Deps
-  /** For each sink of this host: its lost bytes plus its other gaps, and when that sum was last seen to grow. */
+  /**
+   * Detects new losses of this host's sinks. `sum` is a sink's lost bytes plus its number of gaps of
+   * unknown size. `atMs` is the time at which `sum` last changed.
+   */
   readonly #losses = new Map<string, { readonly sum: number; readonly atMs: number }>()
 
   constructor(deps: Deps) {
@@ -52,7 +55,7 @@ export class SinkWatch {
     return this.#own().map(sink => ({ ...sink, target: undefined }))
   }
 
-  /** Returns the sinks of this host first. */
+  /** Returns a report for each sink on each host. The sinks of this host come first. */
   reports(): SinkReport[] {
     return this.#all().map(sink => ({
       ...sink,
@@ -93,7 +96,11 @@ export class SinkWatch {
   }
 }
 
-/** @param hosts the same sink on several hosts. An alert has the words of the first one with that problem */
+/**
+ * Returns one alert for each kind of problem of a sink. The error text comes from the first affected
+ * host.
+ * @param hosts the status of the same sink on several hosts
+ */
 function alertsOf(hosts: readonly HostSink[]): SinkAlert[] {
   const alerts: SinkAlert[] = []
   const add = (has: (sink: HostSink) => boolean, make: (found: Found) => SinkAlert) => {

@@ -1,4 +1,4 @@
-/** Finds what a host name, a container's name or a Compose service stands for. */
+/** Finds the containers and routes that match a host name, a container's name or a Compose service. */
 import type { BalancerSettings } from '../../../balancer/haproxy/index.ts'
 import { type LabeledServerStatus, coversHost, coversPath } from '../../../balancer/routes/index.ts'
 import type { Facts } from '../alerts/facts.ts'
@@ -9,7 +9,7 @@ const SITE = /^(?:https?:\/\/)?([*\w.-]+?)\.?(?::\d+)?(\/[^?#]*)?(?:[?#].*)?$/
 
 export type SiteMatches = Required<Pick<Facts, 'containers' | 'routes'>>
 
-/** @param searchTerm undefined: all containers */
+/** Finds the containers and routes that match a search term. Without a term, returns all containers. */
 export function findSites(
   { containers, balancer }: Pick<Sources, 'containers' | 'balancer'>,
   searchTerm: string | undefined,
@@ -47,7 +47,10 @@ export function namesOf({
   ].filter(word => word !== undefined)
 }
 
-/** @param path undefined: all paths of the host name */
+/**
+ * Finds the routes that requests for a host name and path take. Without `path`, covers all paths of the
+ * host.
+ */
 function routesOf(
   { frontends }: BalancerSettings,
   host: string,

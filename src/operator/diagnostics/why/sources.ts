@@ -33,7 +33,7 @@ export interface BalancerSource {
   providers(): readonly ReportProvider[]
   status(): BalancerStatus
   settings(): BalancerSettings
-  /** The names for people of the pools that labels have made. */
+  /** Maps each pool that labels have made to its display name. */
   titles(): ReadonlyMap<string, string>
   /** The default pools that answer 404, because they have never been used. */
   unusedPools(): readonly string[]
@@ -61,7 +61,7 @@ export interface Sources {
   readonly sinceOf: (id: string) => number | undefined
   readonly certificates: () => readonly CertificateMessage[]
   readonly drains: () => Promise<readonly DrainReport[]>
-  /** Empty without `log.ship`. */
+  /** Returns the reports of the log sinks. Empty if `log.ship` is not set. */
   readonly sinks: () => readonly SinkReport[]
   readonly ownSinks: () => HostFacts['sinks']
   /** The shared addresses. Empty if this node is not a balancer. */
@@ -74,6 +74,8 @@ export interface Sources {
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
   /** Asks the other balancers, and warns of those with other settings. Never throws. */
   readonly compareSettings: () => Promise<RaisedAlert[]>
-  /** Reads the configuration files, and warns if they have other keys than this agent. */
+  /**
+   * Reads the configuration files, and warns if their keys differ from the keys that this agent uses.
+   */
   readonly keyAlerts: () => RaisedAlert[]
 }

@@ -25,7 +25,8 @@ const CHANGES_PER_RECORD_MAX = 4
 const FURTHER_ALERTS_MAX = 32
 
 /**
- * @param askForMetrics asks all balancers for their last minutes
+ * Makes the answer of `muster why`.
+ * @param askForMetrics asks all balancers for the metrics of their last minutes
  * @throws NotFoundError if the ring, HAProxy, this host and the event log all lack the name
  */
 export async function whyReport(
@@ -71,7 +72,10 @@ export async function quickReport(sources: Sources) {
   }
 }
 
-/** Adds the certificate for the search term. A member can have the same name. */
+/**
+ * Adds the alert of the certificate whose name is the search term. The other alerts stay, because a
+ * member can have the same name.
+ */
 function withCertificate(alerts: Alert[], facts: Facts, { certificates }: Sources): Alert[] {
   const found = certificates().find(
     ({ name }) => name === facts.searchTerm?.toLowerCase() || name === facts.searchTerm,

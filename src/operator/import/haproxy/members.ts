@@ -12,19 +12,22 @@ import {
 } from './sections.ts'
 import { type Inheritance, SERVER_KEYWORDS } from './server-keywords.ts'
 
-/** Backends with the same servers share a pool, because a member joins only one. */
+/**
+ * A pool made from one or more backends. Backends with the same servers share a pool, because a member
+ * joins only one pool.
+ */
 export interface Pool {
   readonly name: string
   readonly settings: ImportedSettings
   readonly loops: readonly Loop[]
 }
 
-/** The members' place in one backend. */
+/** The template loop that writes a `server` line for each member into one backend. */
 export interface Loop {
   readonly below: CfgLine
-  /** The server whose options members get. */
+  /** The existing `server` line whose options are copied to the members. */
   readonly model: CfgLine
-  /** The line of a member, for Handlebars. */
+  /** The `server` line of a member, as Handlebars source. */
   readonly text: string
   readonly remarks: readonly Remark[]
 }
@@ -41,7 +44,10 @@ interface Option {
 interface Server {
   readonly line: CfgLine
   readonly host: string
-  /** Empty, a number, an offset such as `+1000`, or a variable. Undefined if the address may bring it. */
+  /**
+   * The port as written: empty, a number, an offset such as `+1000`, or a variable. Undefined if the
+   * port may come from an SRV record, or from a variable in the address.
+   */
   readonly port: string | undefined
   readonly own: readonly Option[]
   /** All options of the server. Those of `default-server` lines come first. */
@@ -54,7 +60,10 @@ interface Backend {
   readonly model: Server
 }
 
-/** @param escape writes text of the file so that Handlebars prints it */
+/**
+ * Makes the pools from the backends of a haproxy.cfg.
+ * @param escape escapes text from the file, so that Handlebars prints it literally
+ */
 export function poolsOf(sections: readonly CfgSection[], escape: (text: string) => string): Pool[] {
   const backends = sections.flatMap(section => backendOf(section) ?? [])
   const addresses = ({ section }: Backend) => section.servers.map(addressOf).sort().join(' ')
@@ -68,7 +77,10 @@ export function poolsOf(sections: readonly CfgSection[], escape: (text: string) 
   })
 }
 
-/** @returns undefined if no member can do what the backend's servers do */
+/**
+ * Reads a section as a backend that members can join.
+ * @returns undefined if the section is disabled, or has no server with a network address
+ */
 function backendOf(section: CfgSection): Backend | undefined {
   const servers = section.servers.map(line => serverOf(line, section)).filter(isOnNetwork)
   const model = servers.find(isActive) ?? servers.find(server => !isBackup(server)) ?? servers[0]
@@ -125,7 +137,7 @@ function defaultsAt(section: CfgSection | undefined, number: number): Option[] {
   return [...defaultsAt(section.base, number), ...lines.flatMap(line => optionsOf(line, 1))]
 }
 
-/** Tells whether the last of two opposite options is the first one. */
+/** True if `options` contain the keyword `on`, and no later keyword `off` cancels it. */
 function isOn(options: readonly Option[], on: string, off = `no-${on}`): boolean {
   return options.findLast(({ keyword }) => keyword === on || keyword === off)?.keyword === on
 }
@@ -143,7 +155,10 @@ function isActive(server: Server): boolean {
   return !isBackup(server) && !isOn(all, 'disabled', 'enabled') && valueOf(all, 'weight') !== '0'
 }
 
-/** False for a socket, and for a server that stands for the address which the client wants. */
+/**
+ * True if the server has a network address of its own. False for a socket, and for a wildcard address,
+ * with which HAProxy forwards to the client's original destination.
+ */
 function isOnNetwork({ host }: Server): boolean {
   return !/^(?:\w+@|\/|(?:\*|0\.0\.0\.0|::|)$)/.test(host)
 }
@@ -168,7 +183,9 @@ function settingsOf(backend: Backend): ImportedSettings {
   }
 }
 
-/** With these options, HAProxy's check is more than plain HTTP to the server's own port. */
+/**
+ * Matches the server options that make HAProxy's check differ from plain HTTP to the server's own port.
+ */
 const OTHER_CHECK = /^(?:port|addr|ssl|proto|socks4|source|namespace|check-.*|send-proxy.*)$/
 
 /** Returns the path of a health check if the agent can send the same request. */
@@ -232,7 +249,10 @@ function loopOf(
   }
 }
 
-/** @returns undefined if members keep the model's value */
+/**
+ * Returns the members' form of an option whose value differs for each server, such as `cookie`.
+ * @returns undefined if members use the model server's value unchanged
+ */
 function ownOption(
   { keyword, value = '' }: Option,
   model: Server,
@@ -263,7 +283,7 @@ function note(line: CfgLine, advice: string): Remark {
   return { line, effect: 'none', advice }
 }
 
-/** Names all in which a member is not just one more server like the others. */
+/** Returns a remark for each way in which members will differ from the backend's existing servers. */
 function remarksOnMembers(backend: Backend, below: CfgLine, getsCheck: boolean): Remark[] {
   const { section, servers, model } = backend
   const has = (keyword: string) => valueOf(model.own, keyword) !== undefined

@@ -18,8 +18,9 @@ const RENAMED: Readonly<Record<string, string>> = {
 const NEEDLESS = ['nbproc 1', 'debug', 'tune.chksize', 'option http-use-htx', 'no option http-use-htx']
 
 /**
- * These need the operator: HAProxy ran such rules after all `http-request` rules, and matched them
- * against whole header lines. The keys lack the `i` of the forms that ignore the case.
+ * Maps each removed keyword to the rule that the operator must write instead. An automatic conversion is
+ * unsafe: HAProxy ran the old rules after all `http-request` rules, and matched them against whole
+ * header lines. The key `reqdel` also covers the case-insensitive `reqidel`, and so on.
  */
 const REPLACED: Readonly<Record<string, string>> = {
   reqadd: 'http-request add-header NAME VALUE',
@@ -69,7 +70,10 @@ const ONE_PROCESS =
 const NO_TUNNEL =
   'Left out: HAProxy now applies its rules to each request of a connection, not only to the first one.'
 
-/** Puts the line's own header and condition into the form, where that is simple and shows no secret. */
+/**
+ * Fills the placeholders of a replacement from `REPLACED` with the old line's header and condition.
+ * Leaves the placeholders if the line is complex, or may hold a secret.
+ */
 function filledIn(form: string, line: CfgLine): string {
   const [keyword = '', argument = '', ...condition] = line.words
   if (mayHoldSecret(line)) return form

@@ -20,7 +20,7 @@ export interface CfgSection {
   readonly servers: CfgLine[]
   /** Number of conditions (`.if`) around the section. */
   readonly depth: number
-  /** The place for members: the last server line, or the `.endif` below it. */
+  /** The line below which the members are inserted: the last server line, or the `.endif` below it. */
   end: { readonly line: CfgLine; readonly depth: number } | undefined
 }
 
@@ -29,7 +29,7 @@ export interface Remark {
   readonly line: CfgLine
   readonly effect: ImportEffect
   readonly advice: string
-  /** Printed after the line's beginning. It holds no secret. */
+  /** Extra text that is printed in brackets after the line's first words. It holds no secret. */
   readonly detail?: string
   /** The lines that the template has instead of this one. */
   readonly instead?: readonly string[]

@@ -5,7 +5,10 @@
 import { dirname, resolve } from 'node:path'
 import { asComment, indentOf, type CfgLine, mayHoldSecret, type Remark } from './sections.ts'
 
-/** @param path of the haproxy.cfg */
+/**
+ * Returns a remark for each line whose meaning depends on how HAProxy is run.
+ * @param path the path of the haproxy.cfg
+ */
 export function surroundingsOf(lines: readonly CfgLine[], path: string): Remark[] {
   const has = (keyword: string) => lines.some(({ words }) => words[0] === keyword)
   const rules = RULES.filter(({ needs, unless }) => (!needs || has(needs)) && !(unless && has(unless)))
@@ -97,7 +100,7 @@ const RULES: readonly Rule[] = [
 
 const VARIABLES = `HAProxy now gets its variables from the agent. If it had these, give them to muster import, and ${TO_THE_AGENT}`
 
-/** HAProxy sets these itself. */
+/** Matches the environment variables that HAProxy sets itself. */
 const OWN_VARIABLE =
   /^HAPROXY_(?:LOCALPEER|CFGFILES|MWORKER|CLI|MASTER_CLI|STARTUP_VERSION|BRANCH|\w+_LOG_FMT)$/
 
@@ -124,7 +127,10 @@ function variables(lines: readonly CfgLine[]): Remark[] {
 const ADDRESS =
   /^(?:bind|log|source|dispatch|stats socket|(?:server|peer|nameserver|mailer|server-template \S+) \S+) (\S+)/
 
-/** HAProxy expands `$NAME` in addresses, and inside double quotes unless a backslash comes before it. */
+/**
+ * Returns the names of the environment variables that a line uses. HAProxy expands `$NAME` in addresses,
+ * and inside double quotes unless a backslash comes before it.
+ */
 function variablesIn({ spans, words }: CfgLine): string[] {
   const parts = spans.flatMap(span => [...span.matchAll(/\\.|'[^']*'|"((?:\\.|[^"\\])*)"/g)])
   const expanded = parts.flatMap(([, quoted = '']) => [...quoted.matchAll(/\\.|\$\{?([A-Za-z_]\w*)/g)])
@@ -134,7 +140,10 @@ function variablesIn({ spans, words }: CfgLine): string[] {
   return [...expanded, ...inAddress, ...asked].flatMap(([, name]) => name ?? []).concat(preset)
 }
 
-/** The patterns for the paths of files that HAProxy reads. `base` is the keyword that gives such a path a folder. */
+/**
+ * The patterns for the paths of files that HAProxy reads. `base` is the global keyword that sets the
+ * base directory for such a path.
+ */
 const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
   {
     pattern: /(?:^errorfile \d+|^lua-load(?:-per-thread)?|^lua-prepend-path|^ssl-dh-param-file) (\S+)/g,
@@ -146,7 +155,10 @@ const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
   { pattern: / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g, base: 'ca-base' },
 ]
 
-/** Muster's file is in another folder, and its HAProxy starts in another one. So the template names the old folder. */
+/**
+ * Returns remarks that keep relative paths working. Under Muster, HAProxy's file and its working
+ * directory are in other folders. So the template names the old folder with `default-path origin`.
+ */
 function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
   const patterns = FILES.filter(({ base }) => !lines.some(({ words }) => base && words[0] === base))
   const remarks: Remark[] = []

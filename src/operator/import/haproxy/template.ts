@@ -100,8 +100,8 @@ function loopPart({ text, model }: Loop, { name }: Pool): Part {
 }
 
 /**
- * Writes `{{` so that Handlebars prints it. After a backslash, an empty comment is needed:
- * Handlebars would take the backslash as its own.
+ * Escapes `{{`, so that Handlebars prints it literally. If a backslash comes before `{{`, an empty
+ * Handlebars comment is put between them. Otherwise Handlebars would read that backslash as an escape.
  */
 export function escapeBraces(text: string): string {
   return text.replaceAll(/(\\*)\{\{/g, (_, backslashes: string) =>
@@ -120,7 +120,7 @@ function keepIdleConnections(section: CfgSection): Remark[] {
   return [{ line: head, effect: 'none', advice, below }]
 }
 
-/** Alerts that only say that others came before. */
+/** Matches HAProxy's closing alerts, which only say that there were errors before. */
 const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize server)/
 
 /**
@@ -154,7 +154,10 @@ function refusalsIn(
   })
 }
 
-/** HAProxy quotes the words that it does not understand. Paths stay: a missing file is the usual reason. */
+/**
+ * Hides possible secrets in HAProxy's error message, which quotes words from the line. Paths stay
+ * visible, because a missing file is the usual error.
+ */
 function withoutSecrets(reason: string, line: CfgLine): string {
   const label = labelOf(line)
   if (label !== '' && !mayHoldSecret(line)) return reason

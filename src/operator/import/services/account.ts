@@ -10,7 +10,10 @@ export interface FileLine {
   readonly value: string
 }
 
-/** A row in a reader's table of the keys that it knows, but leaves out. */
+/**
+ * A rule for keys that an importer knows, but does not convert: their pattern, the effect of leaving
+ * them out, and the advice for the operator.
+ */
 export type LeftOut = readonly [keys: RegExp, effect: ImportEffect, advice: string]
 
 /** Muster cannot convert a value. The message is the advice, and has no part of the value. */
@@ -26,8 +29,8 @@ const MAY_BE_SECRET =
   /^(Exec(?!Paths)|Environment$|SetCredential|StandardInput(Text|Data)|command|environment|password|username)/
 
 /**
- * Keeps the account of a file's lines. A reader sees a line only by taking it, and `close` names each line
- * that nobody has taken. So no line can be forgotten.
+ * Tracks which lines of a file the importer has handled. The importer gets a line only through `take`,
+ * and `close` reports each line that was never taken. So no line can be dropped silently.
  */
 export class LineAccount {
   /** Values of variables that the reader has put into commands. */
@@ -39,14 +42,20 @@ export class LineAccount {
     this.#open = new Set(lines)
   }
 
-  /** Takes the lines that fit. The caller carries them over, or names them. */
+  /**
+   * Returns the matching lines, and marks them as handled. The caller must convert them, or report them
+   * with `name`.
+   */
   take(fits: (line: FileLine) => boolean): FileLine[] {
     const lines = [...this.#open].filter(fits)
     for (const line of lines) this.#open.delete(line)
     return lines
   }
 
-  /** Converts a line's value. A `Refusal` names the line, and the reader goes on with the others. */
+  /**
+   * Converts a line's value with `read`. If `read` throws a `Refusal`, reports the line as refused and
+   * returns undefined, so that the import can go on.
+   */
   convert<T>(line: FileLine | undefined, read: (value: string, line: FileLine) => T): T | undefined {
     try {
       return line && read(line.value, line)
@@ -57,14 +66,21 @@ export class LineAccount {
     }
   }
 
-  /** @param about a line, or the path of a file */
+  /**
+   * Reports a difference to the operator.
+   * @param about a line, or the path of a file
+   */
   name(about: FileLine | string, effect: ImportEffect, advice: string, text?: string): void {
     const { path, line } = typeof about === 'string' ? { path: about, line: undefined } : about
     text ??= typeof about === 'string' ? '' : textOf(about, !MAY_BE_SECRET.test(about.key))
     this.#differences.push({ path, line, text, advice, effect })
   }
 
-  /** Names all lines that are left, by the first row that fits. @returns all differences */
+  /**
+   * Reports each line that was never taken, with the effect and advice of the first matching `LeftOut`
+   * rule.
+   * @returns all differences
+   */
   close(tableFor: (line: FileLine) => readonly LeftOut[]): ImportDifference[] {
     for (const line of this.take(() => true)) {
       const row = tableFor(line).find(([keys]) => keys.test(line.key))
@@ -75,13 +91,19 @@ export class LineAccount {
   }
 }
 
-/** A broken line may be a part of a secret. So only what looks like a key is printed. */
+/**
+ * Formats a line for a message. Returns an empty string if the key does not look like a key, because a
+ * malformed line may be part of a secret.
+ */
 function textOf({ key, value }: FileLine, withValue: boolean): string {
   if (!/^[A-Za-z][A-Za-z_.-]{0,39}$/.test(key)) return ''
   return `${key}=${withValue || value === '' ? value : '…'}`
 }
 
-/** Makes a row of a table. @param keys patterns, separated by white space */
+/**
+ * Makes a `LeftOut` rule.
+ * @param keys regular expressions for the keys, separated by white space
+ */
 export function row(keys: string, effect: ImportEffect, advice: string): LeftOut {
   return [new RegExp(`^(${keys.trim().split(/\s+/).join('|')})$`), effect, advice]
 }

@@ -112,14 +112,20 @@ function inForeground(account: LineAccount, line: FileLine): string {
   return command.trim()
 }
 
-/** Heroku runs the line with Bash. Most lines mean the same to `sh`. */
+/**
+ * Returns the command for a Procfile line. Heroku runs each line with Bash. Most lines also work in
+ * `sh`, so only a line with Bash syntax is wrapped in `bash -c`.
+ */
 function commandFor(line: string): string | string[] {
   const needsBash =
     /(^|[;&|(] *)source |\[\[ |[<>]\(|&>|\$'|<<<|\{[^{} ]*,[^{} ]*\}|\$\{\w+(\/|:\d|\^|,)/.test(line)
   return needsBash ? ['bash', '-c', line] : line
 }
 
-/** A process has the port that its line names. Else `web`, and each process that uses `$PORT`, gets its own. */
+/**
+ * Assigns ports to processes. A port that is written in the process's command wins. Otherwise `web`, and
+ * each process that uses `$PORT`, gets a free port, counted from `base`.
+ */
 function portsOf(commands: ReadonlyMap<string, string>, base: number) {
   const ports = new Map<string, { readonly port: number; readonly ip?: string }>()
   for (const [name, line] of commands) {

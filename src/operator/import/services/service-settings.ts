@@ -9,7 +9,7 @@ import type { ImportHost } from '../imported.ts'
 export type Variables = Readonly<Record<string, string>>
 
 export const VARIABLE_NAME = /^[A-Za-z_]\w*$/
-/** Stands for "no limit". */
+/** The duration that is used in place of "no limit": 24 hours. */
 export const LONGEST_MS = 86_400_000
 
 /** Makes a valid name for a service. */
@@ -18,7 +18,10 @@ export function serviceName(name: string): string {
   return valid.slice(0, 48) || 'app'
 }
 
-/** Returns a command line that runs exactly these words. A line cannot hold a line break, but a list can. */
+/**
+ * Returns a `command` setting that runs exactly these words. It is normally a quoted shell line. It is a
+ * list if a word has a line break, or the program's name has special characters.
+ */
 export function commandOf(words: readonly string[]): string | readonly string[] {
   const isPlainProgram = /^[\w./-]+$/.test(words[0] ?? '')
   return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
@@ -59,8 +62,9 @@ export function userOf(account: LineAccount, line: FileLine, given: string, host
 }
 
 /**
- * Chooses the user for programs whose file names none. Root must not run what another user can change.
- * @param effect of the choice, if only one user can change the file
+ * Chooses the user for programs whose file specifies no user. Root must not run commands from a file
+ * that another user can change.
+ * @param effect the effect to report if exactly one user besides root can change the file
  * @returns undefined if only root can change the file
  */
 export function userForFile(
@@ -82,7 +86,10 @@ export function userForFile(
   return user
 }
 
-/** Names each file that another user can change. Call it if root runs something because of these files. */
+/**
+ * Reports each file that a user other than root can change. Call it if these files make root run a
+ * command.
+ */
 export function checkFilesOfRoot(
   account: LineAccount,
   paths: readonly string[],
@@ -121,11 +128,17 @@ export function filesLike(pattern: string, host: ImportHost): string[] {
   return names.sort().map(name => `${dirname(pattern)}/${name}`)
 }
 
-/** Options that say where a server listens. Others, such as `--db host:5432`, say where it connects. */
+/**
+ * Matches the options that say where a server listens. Does not match options such as `--db host:5432`,
+ * which say where it connects.
+ */
 const LISTEN_OPTION =
   /(?:^| )(?:-b|--?(?:[\w.-]+[.-])?(?:bind|listen)(?:-addr(?:ess)?)?|--?(?:http-|server\.)?(?:port|addr))[ =](?:tcp:\/\/)?(?:([\d.]*|\*|localhost):)?(\d{2,5})(?= |$)/
 const ANY_ADDRESS = /(?:^|[ =])(0\.0\.0\.0):(\d{2,5})(?= |$)/
-/** For other programs, such as ssh, `-p` names the port of another host. */
+/**
+ * Matches `-p PORT`, but only for well-known servers. For other programs, such as ssh, `-p` is the port
+ * of another host.
+ */
 const SHORT_OPTION =
   /\b(?:puma|rails|rackup|unicorn|thin|next|flask|daphne|http-server|serve|memcached)\b.* -p ()(\d{2,5})(?= |$)/
 
@@ -145,7 +158,9 @@ export function portIn(text: string | undefined): number | undefined {
   return port > 0 && port < 65_536 ? port : undefined
 }
 
-/** Guesses the port from the command or from PORT, and says so. */
+/**
+ * Guesses the port from the command or from the variable PORT, and reports the guess to the operator.
+ */
 export function guessPort(
   account: LineAccount,
   line: FileLine,
@@ -163,7 +178,7 @@ export function guessPort(
   return found
 }
 
-/** The agent sets PORT to `port`. */
+/** Removes the variable PORT if it equals `port`, because the agent sets PORT to that value anyway. */
 export function withoutPort(variables: Variables, port: number | undefined): Variables {
   const { PORT, ...others } = variables
   return PORT === String(port) ? others : variables

@@ -3,7 +3,10 @@ import { type FileLine, Refusal } from './account.ts'
 import type { SourceFile } from '../imported.ts'
 import { checkVariable, VARIABLE_NAME, type Variables } from './service-settings.ts'
 
-/** Keys are in lower case. A line that is indented more than its key goes on with the value. */
+/**
+ * Parses an INI file into its entries, with keys in lower case. A line that is indented more than the
+ * previous key continues that key's value.
+ */
 export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
   const lines: FileLine[] = []
   let [section, keyIndent] = ['', Number.POSITIVE_INFINITY]
@@ -25,7 +28,10 @@ export function iniLinesOf({ path, text }: SourceFile): FileLine[] {
   return lines
 }
 
-/** Puts in values such as `%(process_num)02d`. @throws Refusal, which names all unknown ones */
+/**
+ * Expands placeholders such as `%(process_num)02d`.
+ * @throws Refusal, which lists all unknown placeholders
+ */
 export function withExpansions(
   text: string,
   values: Readonly<Record<string, string | number>>,

@@ -75,7 +75,10 @@ const LEFT_OUT: Readonly<Record<string, readonly LeftOut[]>> = {
   ],
 }
 
-/** Lines that are only about supervisord itself or about its log files, or for which Muster does the same. */
+/**
+ * Matches the lines that can be dropped silently. They concern only supervisord itself or its log files,
+ * or ask for what Muster does anyway.
+ */
 const SAME = new RegExp(
   `^(${[
     String.raw`(unix_http_server|inet_http_server|supervisorctl|rpcinterface:[^\]]*)\].+=.*`,

@@ -9,7 +9,10 @@ export interface UnitCommand {
   readonly line: FileLine
   /** The program and its arguments, with the present values of variables. */
   readonly words: readonly string[]
-  /** The same for `muster.yaml`. It names the variables, if the shell gives the same words for them. */
+  /**
+   * The command for `muster.yaml`. It keeps references such as `$NAME` if the shell expands them as
+   * systemd does. Otherwise it has their present values.
+   */
   readonly command: string | readonly string[]
   readonly mayFail: boolean
   /** True if `User=` does not apply. */
@@ -17,7 +20,10 @@ export interface UnitCommand {
   readonly hasVariables: boolean
 }
 
-/** An argument: the words that it gives now, and its form for the shell, if there is one. */
+/**
+ * One argument of a command. `words` is its expansion with the present variables. `forShell` is the
+ * equivalent shell syntax, or undefined if there is none.
+ */
 interface Argument {
   readonly words: readonly string[]
   readonly forShell: string | undefined
@@ -25,10 +31,10 @@ interface Argument {
 
 const ONLY_IN_SYSTEMD =
   /^(MAINPID|PIDFILE|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|CREDENTIALS_DIRECTORY|SHELL|(LISTEN|WATCHDOG|SYSTEMD)_\w+)$/
-/** Both systemd and Muster set these. */
+/** Matches the environment variables that both systemd and Muster set. */
 const OF_THE_USER = /^(HOME|USER|LOGNAME|PATH|LANG)$/
 
-/** Takes the lines with this key. A line can have several commands, with `;` between them. */
+/** Reads the commands of all lines with this key. A line can have several commands, separated by `;`. */
 export function commandsOf(unit: Unit, key: string, variables: Variables): UnitCommand[] {
   const read = (value: string, line: FileLine) => {
     const commands: string[][] = [[]]
@@ -109,7 +115,10 @@ function commandIn(
   }
 }
 
-/** `$NAME` alone is split into words. `${NAME}` is not, and `$NAME` inside a word is no variable. */
+/**
+ * Expands the variables in one argument as systemd does. `$NAME` as a whole argument is split into
+ * words. `${NAME}` is not split. `$NAME` inside a word is plain text.
+ */
 function argumentOf(word: string, valueOf: (name: string) => string): Argument {
   if (/^\$(?![{$])/.test(word)) {
     const value = valueOf(word.slice(1))

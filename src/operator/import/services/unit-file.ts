@@ -3,7 +3,7 @@ import { basename, dirname, resolve } from 'node:path'
 import type { LineAccount, FileLine } from './account.ts'
 import type { ImportHost, SourceFile } from '../imported.ts'
 
-/** The first one beats the others. */
+/** The directories in which systemd looks for units, the highest priority first. */
 const UNIT_DIRECTORIES = [
   '/etc/systemd/system.control',
   '/run/systemd/system.control',
@@ -20,7 +20,7 @@ export interface UnitFile {
   readonly path: string
   /** `shard` in `shard@eu.service`. */
   readonly prefix: string
-  /** `eu`. Empty for a template. Undefined for a plain unit. */
+  /** The instance name: `eu` in `shard@eu.service`. Empty for a template. Undefined for a plain unit. */
   readonly instance: string | undefined
   /** Where its drop-ins, sockets and timers can be. */
   readonly directories: readonly string[]
@@ -31,7 +31,10 @@ export interface UnitFile {
 export interface Unit extends UnitFile {
   readonly account: LineAccount
   readonly host: ImportHost
-  /** Puts in the values of specifiers. @throws Refusal */
+  /**
+   * Expands specifiers such as `%i`.
+   * @throws Refusal
+   */
   readonly expand: (text: string) => string
   /** Takes all lines with these keys in `[Service]`. @returns the last one, which counts */
   readonly last: (...keys: string[]) => FileLine | undefined
@@ -39,7 +42,10 @@ export interface Unit extends UnitFile {
   readonly list: (key: string) => FileLine[]
 }
 
-/** The text can also be the output of `systemctl cat`, which has the drop-ins in it. */
+/**
+ * Reads a unit with its drop-ins. The text can also be the output of `systemctl cat`, which already
+ * includes the drop-ins.
+ */
 export function readUnitFile(file: SourceFile, host: ImportHost): UnitFile {
   const isPrinted = !file.path.endsWith('.service')
   const name = basename(
@@ -71,7 +77,10 @@ export function stemOf({ prefix, instance }: Pick<UnitFile, 'prefix' | 'instance
   return instance === undefined ? prefix : `${prefix}@${instance}`
 }
 
-/** Returns the values that the system's systemd gives to specifiers. `%u` and `%h` do not follow `User=`. */
+/**
+ * Returns the value of each specifier, as systemd's system instance expands it. `%u` and `%h` refer to
+ * root, even if the unit sets `User=`.
+ */
 export function specifiersOf(file: UnitFile, host: ImportHost): Record<string, string | undefined> {
   const { prefix, instance = '' } = file
   const last = prefix.replace(/.*-/, '')
@@ -122,7 +131,10 @@ function dropInNames(prefix: string, instance: string | undefined): string[] {
   return [...own, ...beginnings.reverse()].map(name => `${name}.service`)
 }
 
-/** Drop-ins apply in the order of their file names. Of those with the same name, only the first counts. */
+/**
+ * Reads a unit's drop-ins, sorted by file name, which is the order in which they apply. If several
+ * drop-ins have the same file name, only the one with the highest priority is read.
+ */
 function dropIns(
   names: readonly string[],
   directories: readonly string[],
@@ -167,7 +179,10 @@ function linesOf({ path, text }: SourceFile): FileLine[] {
   })
 }
 
-/** `trim` would also remove spaces that systemd keeps, such as U+00A0. */
+/**
+ * Removes spaces and tabs at both ends. `trim` would also remove characters that systemd keeps, such as
+ * U+00A0.
+ */
 function trimmed(text: string): string {
   return text.replace(/^[ \t]+|(?<![ \t])[ \t]+$/g, '')
 }

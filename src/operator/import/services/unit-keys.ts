@@ -174,10 +174,13 @@ export function leftOutOfUnit({ section, value }: FileLine): readonly LeftOut[] 
   return section === 'Install' ? INSTALL : []
 }
 
-/** Targets that are reached when the agent starts. */
+/** A pattern for the systemd targets that the boot reaches anyway when the agent starts. */
 const BOOT = String.raw`((network(-online)?|local-fs|basic|sysinit|syslog|multi-user|default)\.target\s*)*`
 
-/** Lines that say nothing to a program, or for which Muster does the same. */
+/**
+ * Matches the lines that can be dropped silently. They do not affect the program, or ask for what Muster
+ * does anyway.
+ */
 const SAME = new RegExp(
   `^(${[
     String.raw`X-[^\]]*\].*`, // systemd ignores such sections and keys

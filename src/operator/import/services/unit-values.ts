@@ -26,8 +26,10 @@ export function rawWordsOf(value: string): string[] {
 }
 
 /**
- * Removes the quotes of a word, and replaces its escapes.
- * @param unknown replaces the character after a backslash that begins no escape. @throws Refusal
+ * Removes the quotes of a word, and replaces its escape sequences.
+ * @param unknown returns the replacement for an unknown escape sequence. It gets the character after the
+ * backslash
+ * @throws Refusal
  */
 export function unquote(word: string, unknown: (char: string) => string): string {
   return withoutQuotes(word).replace(ESCAPE, (_, code: string) => {
@@ -39,7 +41,10 @@ export function unquote(word: string, unknown: (char: string) => string): string
   })
 }
 
-/** Splits the value of a variable as `$NAME` in a command does. There, a backslash only protects the next character. */
+/**
+ * Splits a variable's value into words, as systemd does for `$NAME` in a command. In such a value, a
+ * backslash only makes the next character literal.
+ */
 export function splitVariable(value: string): string[] {
   // An open quote ends with the value.
   const words =
@@ -60,7 +65,10 @@ function withoutQuotes(word: string): string {
   )
 }
 
-/** Puts in the values of specifiers such as `%i`. @throws Refusal, which names all unknown ones */
+/**
+ * Expands specifiers such as `%i`.
+ * @throws Refusal, which lists all unknown specifiers
+ */
 export function withSpecifiers(
   text: string,
   values: Readonly<Record<string, string | undefined>>,
@@ -115,7 +123,7 @@ export function isTrue(value: string): boolean {
   throw new Refusal('Write yes or no')
 }
 
-/** The names of the exit statuses from 0 on, and from 64 on. */
+/** systemd's names for the exit statuses from 0 on. `BSD_STATUSES` has the names from 64 on. */
 const LOW_STATUSES =
   'SUCCESS FAILURE INVALIDARGUMENT NOTIMPLEMENTED NOPERMISSION NOTINSTALLED NOTCONFIGURED NOTRUNNING'
 const BSD_STATUSES =
@@ -135,7 +143,10 @@ export function endsOf(value: string): (number | string)[] {
   })
 }
 
-/** Matches a comment; or a key, the quoted beginning of its value and the rest; or a line without `=`. */
+/**
+ * Matches one entry of an `EnvironmentFile`: a comment, an assignment, or a line without `=`. The groups
+ * are the key, the quoted beginning of the value, and the rest of the value.
+ */
 const ASSIGNMENT =
   /[#;](?:\\[^]|[^\r\n])*|(?=\S)([^=\r\n]*)(?:=((?:[ \t]*(?:'[^']*'?|"(?:\\[^]|[^"\\])*"?))*)[ \t]*((?:\\[^]?|[^\\\r\n])*))?/g
 

@@ -7,7 +7,7 @@ import type { Unit } from './unit-file.ts'
 import { assignmentsIn, rawWordsOf, unquote } from './unit-values.ts'
 
 interface UnitVariables {
-  /** All that the program gets from the unit. */
+  /** All variables that the program gets from the unit. */
   readonly all: Variables
   readonly env: Variables
   readonly env_file: readonly string[]
@@ -15,11 +15,16 @@ interface UnitVariables {
   readonly paths: readonly string[]
 }
 
-/** The word after such a variable may be the rest of its value. */
+/**
+ * Matches the names of variables that may hold a secret. A stray word after such a variable is not
+ * printed, because it may be the rest of the secret.
+ */
 const SECRET_NAME = /pass|pw|secret|token|key|cred|auth|phrase|salt|seed|dsn|ur[il]/i
 
 /**
- * Files stay where they are if Muster reads them as systemd does. So their secrets are not copied.
+ * Reads the environment variables of a unit. If Muster parses all its environment files as systemd does,
+ * `env_file` refers to them, so their secrets are not copied. Otherwise their variables are copied into
+ * `env`.
  * @param base the variables that systemd itself sets
  */
 export function variablesOfUnit(unit: Unit, base: Variables): UnitVariables {

@@ -22,7 +22,10 @@ import { variablesOfUnit } from './unit-variables.ts'
 
 /** systemd's default for a start and for a stop. */
 const TIMEOUT_MS = 90_000
-/** The stop of muster.service has 180 s, of which a drain can take 30 s. */
+/**
+ * The longest time that a service can take to stop while the agent stops. systemd gives muster.service
+ * 180 s, and a drain can take 30 s of that.
+ */
 const AGENT_STOP_MS = 150_000
 const MEM_LIMIT_MIB_MIN = 6
 
@@ -119,7 +122,10 @@ function settingsOf(unit: Unit): ImportedSettings {
   }
 }
 
-/** `MemoryLimit` is the old name. @param isRestarted false if Muster never starts the program a second time */
+/**
+ * Converts `MemoryMax=`, or its old name `MemoryLimit=`, to `mem_limit`.
+ * @param isRestarted false if Muster never restarts the program
+ */
 function memoryLimitOf({ account, last }: Unit, isRestarted: boolean): string | undefined {
   const [old, current] = [last('MemoryLimit'), last('MemoryMax')]
   return account.convert(current ?? old, (value, line) => {
@@ -170,7 +176,10 @@ function checkName(unit: Unit): void {
   }
 }
 
-/** Names all that makes systemd start the program otherwise than once, in the foreground. */
+/**
+ * Reports each way of starting that Muster does not support, such as `Type=forking`, socket activation
+ * or a timer. Muster simply starts the program in the foreground.
+ */
 function checkActivation(unit: Unit): void {
   const { account, host, prefix, directories } = unit
   account.convert(unit.last('Type'), (type, line) => {
@@ -393,7 +402,10 @@ function checkRootStep(
     )
 }
 
-/** `startMs` is undefined if the unit does not set it. */
+/**
+ * Reads the unit's timeouts for start and stop. `startMs` is undefined if the unit sets no start
+ * timeout.
+ */
 function timeoutsOf(unit: Unit): { startMs: number | undefined; stopMs: number } {
   const { account } = unit
   const lines = account.take(
@@ -429,7 +441,10 @@ function receiversOf(unit: Unit): 'all' | undefined {
   return undefined
 }
 
-/** @param mayFail true if every end of the command counts as a success */
+/**
+ * Converts `Restart=` and its related keys to the `restart` settings.
+ * @param mayFail true if every exit of the command counts as a success
+ */
 function restartOf(unit: Unit, mayFail: boolean, ignoresPipe: boolean): ImportedSettings {
   const { account, path } = unit
   const line = unit.last('Restart')

@@ -26,8 +26,8 @@ export interface LedgerOptions {
 /** The ids of the requests that this server has executed. */
 export interface ExecutedLedger {
   /**
-   * Add this with `app.use(…)` before the routes, but after the body parser if `idOf` reads
-   * the body.
+   * Records each request's id. Add it with `app.use(…)` before the routes. If `idOf` reads the body, add
+   * it after the body parser.
    */
   readonly middleware: (
     request: IncomingMessage,

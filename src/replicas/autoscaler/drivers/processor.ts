@@ -1,21 +1,31 @@
-/** Reads what single processes use and wait for, from /proc and /sys. See proc(5) and cgroups(7). */
+/**
+ * Reads the CPU time and the CPU wait time of processes from /proc and /sys. See proc(5) and cgroups(7).
+ */
 import { closeSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
 
 export interface ProcessorTimes {
-  /** The time on a processor. It includes that of children that have ended. */
+  /** The CPU time of the processes, including their children that have exited. */
   readonly runMs: number
-  /** The time for which each thread was ready to run, but did not. Empty on kernels without `schedstat`. */
+  /**
+   * The time for which each thread was ready to run, but did not. Empty on kernels without `schedstat`.
+   */
   readonly waitsMs: ReadonlyMap<string, number>
   /** False if one of the processes has ended. */
   readonly isComplete: boolean
 }
 
-/** /proc counts in ticks of 1/100 s on all processors that Node supports. */
+/** The length of a clock tick in /proc. It is 1/100 s on all architectures that Node supports. */
 const TICK_MS = 10
-/** The most threads whose wait is read, because each is one more file. On a busy host all working threads wait, so a sample is enough. */
+/**
+ * The maximum number of threads whose wait time is read. Each thread costs one file read. A sample is
+ * enough, because on a busy host all working threads wait.
+ */
 const THREADS_MAX = 64
 const CGROUPS = '/sys/fs/cgroup'
-/** The part of the socket table that is read. Listening sockets come first in it, and about 200 of them fit. */
+/**
+ * The maximum number of bytes to read from a socket table. That is enough for about 200 listening
+ * sockets, which come first in the table.
+ */
 const SOCKET_TABLE_BYTES_MAX = 32_768
 
 export function readTimes(pids: readonly number[]): ProcessorTimes {
@@ -39,7 +49,10 @@ export function readTimes(pids: readonly number[]): ProcessorTimes {
   }
 }
 
-/** Returns the cgroup of a process with its processor limit. Undefined without a limit, and in the agent's own cgroup. */
+/**
+ * Returns the cgroup of a process, and its CPU limit in cores. Undefined if there is no limit, or if the
+ * process is in the agent's own cgroup.
+ */
 export function readLimit(
   pid: number,
 ): { readonly cgroup: string; readonly cores: number } | undefined {
@@ -77,7 +90,10 @@ function cpuCgroupOf(pid: number | 'self'): string | undefined {
   return path === undefined ? undefined : CGROUPS + path
 }
 
-/** Stops at the first connection, because a host can have 100,000 of them. */
+/**
+ * Reads the listening sockets at the start of a socket table. Stops at the first connection, because a
+ * host can have 100,000 connections.
+ */
 function readListeners(path: string): string {
   return attempt('', () => {
     const file = openSync(path, 'r')

@@ -1,30 +1,33 @@
 /** Decides when an orchestrator is called. Pure. */
 import { backoffMs } from '../../../base/tools/index.ts'
 
-/** The shortest pause between two calls. It also makes one call for servers that are lost together. */
+/** The shortest pause between two calls. With it, servers that are lost together cause only one call. */
 const PAUSE_MS_MIN = 1_000
-/** The first pause after a call, if it has failed or if a server was lost since. */
+/** The initial pause before a call is repeated because it has failed, or because a server was lost. */
 const RETRY_MS = 2_000
-/** The first pause after a call whose servers have not all come. A machine needs this long, and more. */
+/**
+ * The initial pause before a call is repeated because its servers have not all appeared. A machine needs
+ * at least this long to start.
+ */
 const START_MS = 30_000
 const PAUSE_MS_MAX = 300_000
-/** The pauses are short again when no server has been missing for this long. */
+/** The backoff is reset when no server has been missing for this long. */
 const STABLE_MS = 60_000
 
 /**
- * The calls for one pool. A call is due when the number changes. It is repeated if it has failed, or while
- * servers are missing. Each repetition doubles the pause.
+ * Schedules the orchestrator calls for one pool. A call is due when the desired replicas change. A call
+ * is repeated if it has failed, or while servers are missing. Each repetition doubles the pause.
  */
 export class CallSchedule {
   #desired = 0
   #servers = 0
   #last: { readonly desired: number; readonly isDone: boolean; readonly endMs: number } | undefined
   #repeats = 0
-  /** The first loss of a needed server since the last call began. */
+  /** The time at which a needed server was first lost, since the last call began. */
   #lostAtMs: number | undefined
   #completeSinceMs: number | undefined
 
-  /** @param servers the servers that are not missing */
+  /** Records the desired replicas, and the number of servers that the pool has now. */
   observe(desired: number, servers: number, nowMs: number): void {
     if (this.#completeSinceMs !== undefined && nowMs - this.#completeSinceMs >= STABLE_MS)
       if (this.#last?.isDone === true) this.#repeats = 0
@@ -57,7 +60,10 @@ export class CallSchedule {
     this.#last = { desired, isDone, endMs: nowMs }
   }
 
-  /** Makes a call due, because another balancer may have set any number. The pause after a failure stays. */
+  /**
+   * Forgets the last call if it has succeeded, so that a new call is due. Another balancer may have set
+   * a different number since. The pause after a failed call is kept.
+   */
   forgetSuccess(): void {
     if (this.#last?.isDone === true) this.#last = undefined
   }

@@ -11,7 +11,8 @@ import type { Orchestrator } from './orchestrator.ts'
 
 /**
  * Returns an orchestrator that runs a command line with `sh`, as the agent's user.
- * @param lockPath is locked while the command runs. So a call waits for that of an agent that was killed
+ * @param lockPath a file that is locked while the command runs. So a new call waits if the command of a
+ * killed agent still runs
  */
 export function commandOrchestrator(
   command: string,
@@ -35,7 +36,10 @@ export function commandOrchestrator(
   }
 }
 
-/** Ends the call of an earlier agent. `flock` leads its process group. */
+/**
+ * Kills the command that an earlier agent has left running. The lock's holder is `flock`, which leads
+ * the command's process group.
+ */
 function killHolders(lockPath: string): void {
   try {
     for (const holder of lockHolders(lockPath).map(identify))

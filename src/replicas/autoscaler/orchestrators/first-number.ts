@@ -1,25 +1,29 @@
-/** The time in which a balancer that has run before joins the members that it knows. */
+/** The time that a restarted balancer needs to join the members that it already knows. */
 const QUIET_MS = 3_000
 /** The time in which the servers find a new balancer. Each server tries at least every 30 s. */
 const SEARCH_MS = 35_000
 
 /**
- * Finds out how many replicas a pool has when its balancer starts. No call is made before that, because a call
- * with `min` would remove the servers that the balancer has not seen yet. Pure.
+ * Finds out how many replicas a pool has when its balancer starts. The orchestrator is not called until
+ * that number is known. A call with `min` would remove the servers that the balancer has not seen yet.
+ * Pure.
  */
 export class FirstNumber {
   readonly #endMsMax: number
   #number: number
   #endMs: number
 
-  /** @param saved the desired replicas when the last agent ended. @param startMs the start of this agent */
+  /**
+   * @param saved the desired replicas when the last agent ended.
+   * @param startMs the start of this agent
+   */
   constructor(saved: number | undefined, startMs: number, nowMs: number) {
     this.#number = saved ?? 0
     this.#endMs = Math.max(nowMs + QUIET_MS, saved === undefined ? startMs + SEARCH_MS : 0)
     this.#endMsMax = nowMs + SEARCH_MS
   }
 
-  /** The highest number so far. */
+  /** The highest replica count that was found so far. */
   get number(): number {
     return this.#number
   }
@@ -28,7 +32,10 @@ export class FirstNumber {
     return nowMs >= Math.min(this.#endMs, this.#endMsMax)
   }
 
-  /** Takes the number of replicas that an orchestrator has told. Only the other balancers may still be unknown then. */
+  /**
+   * Sets the replica count that the orchestrator has reported. This shortens the wait, because only the
+   * other balancers may still be unknown.
+   */
   take(replicas: number, nowMs: number): void {
     this.#number = replicas
     this.#endMs = Math.min(this.#endMs, nowMs + QUIET_MS)

@@ -52,17 +52,18 @@ interface Pool {
   scale: PoolScale
   readonly first: FirstNumber
   readonly calls: PoolCalls
-  /** The orchestrator for a container orchestrator. It is undefined if the pool has `scale.command`. */
+  /** The connection to Swarm, Nomad or Kubernetes. Undefined if the pool has `scale.command`. */
   orchestrator?: WorkloadOrchestrator | undefined
-  /** The orchestrator's number at the last pass. */
+  /** The replica count that the orchestrator reported in the last pass. */
   orchestratorReplicas?: number | undefined
 }
 
 const PASS_MS = 500
 
 /**
- * Gives the desired replicas to the orchestrator of each pool that has `scale`. Of several balancers, one calls.
- * Without such a pool it does nothing. docs/decisions/0028 has the reasons.
+ * Sends the desired replicas to the orchestrator of each pool that has `scale`. If there are several
+ * balancers, only one of them makes the calls. Does nothing if no pool has `scale`. docs/decisions/0028
+ * has the reasons.
  */
 export class Orchestration {
   readonly #deps: OrchestrationDeps
@@ -71,7 +72,7 @@ export class Orchestration {
   readonly #timer: TickTimer
   readonly #pools = new Map<string, Pool>()
   readonly #running = new Map<AbortController, Promise<void>>()
-  /** The numbers in the file. */
+  /** The replica counts that are saved in the state file, by pool. */
   #saved = new Map<string, number>()
   #written: Promise<void> = Promise.resolve()
   #announced = {}
@@ -107,7 +108,7 @@ export class Orchestration {
     )
   }
 
-  /** Kills the calls that run, and leaves the next ones to other balancers. Can be called twice. */
+  /** Kills the running calls, and lets other balancers make the future calls. Can be called twice. */
   async stop(): Promise<void> {
     this.#timer.stop()
     for (const call of this.#running.keys()) call.abort('killed, because the agent ends')

@@ -1,8 +1,8 @@
-/** An external system that runs the replicas of one pool. Its servers come into the pool as any others do. */
+/** An external system that runs the replicas of one pool. They join the pool like any other server. */
 export interface Orchestrator {
   /**
-   * Asks for this number of replicas in all, so a second call with the same number does no harm.
-   * Need not wait until the replicas serve. Ends soon after `signal` aborts.
+   * Sets the total number of replicas, so a second call with the same number does no harm. It may return
+   * before the replicas serve. It must return soon after `signal` aborts.
    * @throws an error whose message says what went wrong, in a few words for the operator
    */
   scaleTo(replicas: number, signal: AbortSignal): Promise<void>

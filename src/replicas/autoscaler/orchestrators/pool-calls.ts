@@ -6,11 +6,14 @@ import { CallSchedule } from './call-schedule.ts'
 export interface PoolView {
   /** How many replicas should run. */
   readonly desired: number
-  /** The servers that are not missing. */
+  /** The number of servers that the pool has now, including drained servers. */
   readonly servers: number
   /** The other alive balancers that can call the pool's orchestrator. */
   readonly others: readonly OrchestratorCaller[]
-  /** The orchestrator's own number of replicas, if the orchestrator is an orchestrator. `isHeld`: no call may be made now. */
+  /**
+   * The workload in Swarm, Nomad or Kubernetes, with its current replica count. Undefined if the pool
+   * has `scale.command`. While `isHeld` is true, no call may be made.
+   */
   readonly orchestrator?:
     | { readonly name: string; readonly replicas: number; readonly isHeld: boolean }
     | undefined
@@ -18,11 +21,17 @@ export interface PoolView {
 
 /** After this many failed calls in a row, it is the turn of another balancer. */
 const FAILURES_PER_RANK = 2
-/** A new caller waits until the others have heard of it, and it has heard of their last call. */
+/**
+ * The wait before the first call of a balancer that takes over. In this time the other balancers learn
+ * of the new caller, and the new caller learns of their last call.
+ */
 const TAKEOVER_MS = 1_000
 /** The time after which missing servers raise an alert. Machines can take this long to start. */
 const MISSING_MS_MAX = 300_000
-/** The time after which the alert about a failed call ends by itself. A balancer that no longer calls cannot see that its command works again. */
+/**
+ * The time after which the alert about a failed call expires. Without an expiry it could stay for ever,
+ * because a balancer that no longer calls cannot see that its command works again.
+ */
 const OLD_FAILURE_MS = 3_600_000
 
 /** Decides whether this balancer calls the orchestrator of a pool now. Pure. */
@@ -61,7 +70,10 @@ export class PoolCalls {
     return this.#view.desired
   }
 
-  /** @returns true if a call with `view.desired` must begin now. Then `ended` must follow */
+  /**
+   * Decides whether to call the orchestrator with `view.desired` now.
+   * @returns true if the call must begin. Report its result with `ended`
+   */
   decide(view: PoolView, nowMs: number): boolean {
     this.#view = view
     this.#schedule.observe(view.desired, view.servers, nowMs)
@@ -90,7 +102,7 @@ export class PoolCalls {
     return true
   }
 
-  /** @param problem undefined if the call has succeeded */
+  /** Records the result of a call. @param problem undefined if the call has succeeded */
   ended(replicas: number, problem: string | undefined, nowMs: number): void {
     this.#isCalling = false
     this.#schedule.ended(replicas, problem === undefined, nowMs)
@@ -98,7 +110,10 @@ export class PoolCalls {
     this.#lastFailure = problem === undefined ? undefined : { replicas, problem, atMs: nowMs }
   }
 
-  /** Forgets the earlier calls after the operator has changed the command, so that the new command is called at once. */
+  /**
+   * Forgets the earlier calls after the operator has changed the command, so that the new command is
+   * called at once.
+   */
   reset(): void {
     this.#failures = 0
     this.#lastFailure = undefined

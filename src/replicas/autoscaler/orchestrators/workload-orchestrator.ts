@@ -4,16 +4,22 @@ import type { ScalingAlert } from '../sentences.ts'
 import type { Orchestrator } from './orchestrator.ts'
 
 const LOOK_MS = 2_000
-/** The number of failed reads of the orchestrator that raise no alert. One may fail, for example while the orchestrator elects a leader. */
+/**
+ * The number of failed reads in a row that are tolerated without an alert. A single read can fail, for
+ * example while the orchestrator elects a leader.
+ */
 const QUIET_FAILURES = 1
-/** Argo CD and Flux put their number back within this time. A later change is a deploy, or an operator. */
+/**
+ * If somebody changes the replica count within this time after a call, the change counts as a revert.
+ * Argo CD and Flux revert this fast. A later change comes from a deploy or an operator.
+ */
 const REVERT_MS = 180_000
 const REVERTS_MAX = 3
 const COOLDOWN_MS = 600_000
 
 /**
- * Sets the replicas of one pool in Swarm, Nomad or Kubernetes. It sets none while another autoscaler has them, while a
- * deployment runs, or after somebody has undone three calls in a row.
+ * Sets the replica count of one pool in Swarm, Nomad or Kubernetes. It pauses while another autoscaler
+ * controls the count, while a deployment runs, and after somebody has reverted three calls in a row.
  */
 export class WorkloadOrchestrator implements Orchestrator {
   readonly workload: Workload
@@ -25,7 +31,10 @@ export class WorkloadOrchestrator implements Orchestrator {
   #problem = ''
   /** The time at which the orchestrator's replicas are read next. It is infinite during a read. */
   #lookAtMs = 0
-  /** Counts the calls that have ended. A read that has begun before a call ended may return the old number. */
+  /**
+   * Counts the calls that have ended. A read that has begun before a call ended may return the old
+   * number.
+   */
   #calls = 0
   #lastSet: { readonly replicas: number; readonly atMs: number; readonly wasRaise: boolean } | undefined
   #reverts = 0
@@ -37,7 +46,7 @@ export class WorkloadOrchestrator implements Orchestrator {
     this.#clock = clock
   }
 
-  /** Undefined while the orchestrator does not answer. */
+  /** The workload's state at the last read. Undefined while the orchestrator does not answer. */
   get state(): WorkloadState | undefined {
     return this.#state
   }
@@ -48,7 +57,7 @@ export class WorkloadOrchestrator implements Orchestrator {
     return (autoscaler ?? deployment) !== undefined || this.#clock.nowMs() < this.#cooldownUntilMs
   }
 
-  /** Asks the orchestrator in the background, if that is due. */
+  /** Reads the workload's state in the background, if a read is due. */
   look(): void {
     if (this.#clock.nowMs() < this.#lookAtMs) return
     this.#lookAtMs = Number.POSITIVE_INFINITY

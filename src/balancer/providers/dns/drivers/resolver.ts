@@ -18,13 +18,16 @@ const PROBLEMS: Readonly<Record<string, string>> = {
   EBADRESP: 'answers garbage',
 }
 
-/** Asks name servers. A name or a type that does not exist gives an empty list. Each other failure throws. */
+/**
+ * Queries name servers. If a name or record type does not exist, the result is an empty list. All other
+ * failures throw.
+ */
 export class NameServers implements Disposable {
   readonly #resolver = new Resolver({ timeout: 1_000, tries: 2 })
   readonly #signal: AbortSignal
   readonly #cancel = () => this.#resolver.cancel()
 
-  /** @param addresses default: those in `/etc/resolv.conf` now */
+  /** @param addresses the name servers. Default: the servers that `/etc/resolv.conf` lists now */
   constructor(addresses: readonly string[] | undefined, signal: AbortSignal) {
     try {
       if (addresses !== undefined) this.#resolver.setServers(addresses)
@@ -41,7 +44,11 @@ export class NameServers implements Disposable {
     return this.#orEmpty(name, () => this.#resolver.resolveSrv(name))
   }
 
-  /** @param type default: A, or AAAA if the name has no A. So a host with both is one server. `ttl` is in seconds */
+  /**
+   * Resolves a name to its addresses. `ttl` is in seconds.
+   * @param type default: A, or AAAA if the name has no A record. So a host with both becomes only one
+   * server
+   */
   async addresses(name: string, type?: 'A' | 'AAAA'): Promise<{ address: string; ttl: number }[]> {
     const ask = type === 'AAAA' ? 'resolve6' : 'resolve4'
     const found = await this.#orEmpty(name, () => this.#resolver[ask](name, { ttl: true }))

@@ -13,10 +13,12 @@ import {
 import { encodeFrame, type JuteField, Frames, type Reader, WireError } from '../codec.ts'
 
 const HANDSHAKE_MS_MAX = 5_000
-/** The answer to a ping has the same limit, so a dead connection is found after 12 s. */
+/**
+ * The time limit for an answer, also to a ping. With `PING_MS`, a dead connection is found after 12 s.
+ */
 const ANSWER_MS_MAX = 10_000
 const PING_MS = 2_000
-/** Messages with these ids belong to no numbered request. */
+/** The reserved transaction IDs (xid) of messages that do not belong to a numbered request. */
 const XID = { event: -1, ping: -2, auth: -4 }
 const OP = { ping: 11, auth: 100, close: -11 }
 
@@ -24,9 +26,9 @@ export interface SessionOptions {
   readonly clock: Clock
   readonly endpoint: RemoteAddress
   readonly tls: Tls
-  /** The server ends the session after this time of silence. It has its own limits for the number. */
+  /** The requested session timeout. The ZooKeeper server may adjust it to its own limits. */
   readonly timeoutMs: number
-  /** Gets the path of each watch that fires. */
+  /** Is called with the path of each watch that fires. */
   readonly onEvent?: ((path: string) => void) | undefined
 }
 
@@ -48,7 +50,7 @@ export class Session {
   readonly #options: SessionOptions
   readonly #socket: Socket
   readonly #frames = new Frames()
-  /** The key is the id of the request. The handshake has none. */
+  /** The requests that wait for a reply, by xid. The handshake has no xid, so its key is undefined. */
   readonly #waiting = new Map<number | undefined, Waiting>()
   readonly #endListeners: (() => void)[] = []
   #xid = 0
@@ -80,7 +82,10 @@ export class Session {
     return this.#failure === undefined
   }
 
-  /** Makes the handshake. It names no transaction that was seen, because a server without its data would refuse that. */
+  /**
+   * Performs the handshake. It sends 0 as the last seen transaction (zxid), because a server that has
+   * lost its data would refuse a higher one.
+   */
   async start(): Promise<void> {
     const hello = [0, 0n, this.#options.timeoutMs, 0n, Buffer.alloc(16), false]
     const timeoutMs = await this.#send(undefined, hello, HANDSHAKE_MS_MAX, ({ body }) => {
@@ -92,7 +97,10 @@ export class Session {
     this.#pingAfter(Math.min(PING_MS, Math.max(100, timeoutMs / 3)))
   }
 
-  /** The server takes any password. A wrong one only gives no rights. @returns the code of the reply */
+  /**
+   * Sends the credentials. ZooKeeper accepts any password: a wrong password just grants no permissions.
+   * @returns the code of the reply
+   */
   async logIn({ user, password }: Credentials, secret: Secret): Promise<number> {
     const { usesTls } = this.#options.endpoint
     const problem = usesTls ? undefined : await localPortProblem(this.#socket, secret)
@@ -171,7 +179,10 @@ export class Session {
     this.#waiting.delete(xid)
   }
 
-  /** A server that wants no new session closes the connection, and does not say why. */
+  /**
+   * Ends the session after a socket error. If that happens during the handshake, adds the likely causes:
+   * a server that refuses a session just closes the connection, without a reason.
+   */
   #lose(failure: unknown): void {
     const isRefused =
       this.id === 0n && /^(ECONNRESET|EPIPE)$/.test((failure as { code?: string }).code ?? '')

@@ -5,7 +5,10 @@ import { hasCode, messageOf } from '../../../../base/tools/index.ts'
 import type { Multicast } from '../discovery.ts'
 
 export interface MulticastConfig {
-  /** The only network interface to use. Undefined: all with an address, except loopback. */
+  /**
+   * The only network interface to use. If undefined, all interfaces with an address are used, except
+   * loopback.
+   */
   readonly interface: string | undefined
   readonly ipv4: boolean
   readonly ipv6: boolean
@@ -33,7 +36,8 @@ interface Link {
   /** The multicast address for queries. With IPv6, it names the interface: `ff02::fb%eth0`. */
   readonly group: string
   /**
-   * Key in `#responders`. An IPv6 interface that was deleted and created again gets a new key.
+   * The key of this link's socket in `#responders`. An IPv6 interface that was deleted and created
+   * again gets a new key.
    */
   readonly socketKey: string
 }
@@ -83,7 +87,10 @@ export class MulticastSockets implements Multicast {
     this.#responders.clear()
   }
 
-  /** Checks `#isClosed` after each `await`, because `close` can be called meanwhile. */
+  /**
+   * Sends a query from a new socket on this link. Checks `#isClosed` after each `await`, because
+   * `close` can be called meanwhile.
+   */
   async #sendQueryOn(link: Link, packet: Uint8Array): Promise<void> {
     const socket = createUdpSocket(link, message => this.#handler.handleResponse(message))
     try {
@@ -128,7 +135,10 @@ export class MulticastSockets implements Multicast {
     }
   }
 
-  /** Binds to the multicast address, to leave unicast packets to other programs. */
+  /**
+   * Opens a socket that receives queries. It is bound to the multicast address, so that unicast packets
+   * still reach other programs.
+   */
   async #openResponder(link: Link): Promise<Socket> {
     const socket = createUdpSocket(link, (message, from) => this.#respond(socket, message, from))
     this.#responders.set(link.socketKey, socket)

@@ -9,7 +9,7 @@ import type { Keyring } from '../../../memberlist/index.ts'
 import type { KeyQuery } from '../key-query.ts'
 import { encodeSerfMessage } from '../../messages.ts'
 
-/** After this pause, a member can get the keys again. The pause doubles each time. */
+/** The minimum pause before the keys are sent to the same member again. The pause doubles each time. */
 const RETRY_BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 /** Pause between key queries whose order matters, because Serf handles queries in parallel. */
 const QUERY_PAUSE_MS = 150

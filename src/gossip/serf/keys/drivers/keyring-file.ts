@@ -10,7 +10,10 @@ import {
 import { Keyring } from '../../../memberlist/index.ts'
 import { KeyringFileError } from '../../errors.ts'
 
-/** The same limit as for all configuration files. A keyring has only a few hundred bytes. */
+/**
+ * The size limit of the keyring file, the same as for all configuration files. A keyring has only a few
+ * hundred bytes.
+ */
 const FILE_BYTES_MAX = 4 * 1024 * 1024
 
 /**
@@ -23,7 +26,10 @@ function parseKeyring(text: string): Keyring {
   return new Keyring(content.map(decodeKey))
 }
 
-/** Parses JSON that contains keys. An error of JSON.parse could bring a key into the log. */
+/**
+ * Parses JSON that contains keys. Replaces the error of `JSON.parse`, whose message could leak a key
+ * into the log.
+ */
 export function parseSecretJson(text: string): unknown {
   try {
     return JSON.parse(text)
@@ -32,7 +38,10 @@ export function parseSecretJson(text: string): unknown {
   }
 }
 
-/** Returns the path of a copy, which the agent uses if the keyring file is damaged. */
+/**
+ * Returns the path of the keyring's backup copy. The agent uses the copy if the keyring file is
+ * damaged.
+ */
 export function lastGoodKeyringPath(path: string): string {
   return `${path}.last-good`
 }
@@ -91,7 +100,10 @@ function decodeKey(text: unknown): Uint8Array {
   return Buffer.from(text, 'base64')
 }
 
-/** Undefined if the file does not exist. @throws KeyringFileError */
+/**
+ * Returns the permission bits of a file. Undefined if the file does not exist.
+ * @throws KeyringFileError
+ */
 async function modeOf(path: string): Promise<number | undefined> {
   try {
     const stats = await stat(path)

@@ -10,7 +10,10 @@ import {
 import { type Keyring, sameBytes } from '../../../memberlist/index.ts'
 import { parseSecretJson } from './keyring-file.ts'
 
-/** Timers stop while the machine is suspended, so a longer timer could be hours late. */
+/**
+ * The longest delay of the expiry timer. Timers stop while the machine is suspended, so a longer timer
+ * could be hours late.
+ */
 const TIMER_MS_MAX = 60_000
 const FILE_SUFFIX = '.retired'
 /** A larger file is refused. A valid one has at most eight keys of about 100 characters. */
@@ -34,7 +37,7 @@ export class RetiredKeys {
   readonly #deps: Omit<Deps, 'random'>
   #keys: readonly RetiredKey[] = []
   #timer: Timer | undefined
-  /** Writes run one after the other. */
+  /** The last queued write of the file. Writes run one after the other. */
   #lastWrite: Promise<void> = Promise.resolve()
   #isClosed = false
 

@@ -37,17 +37,23 @@ interface RemoteSerfConfig {
 }
 
 /**
- * The user event that names a node whose tags have changed. Serf's own event for the change
- * would arrive 1.1 s later.
+ * The name of the user event with which a node announces that its tags have changed. Serf's own event
+ * for the change would arrive 1.1 s later.
  */
 const TAGS_CHANGED_EVENT = 'muster-look'
-/** After that event, members are read with these delays, since the tags can arrive later. */
+/**
+ * The delays after `TAGS_CHANGED_EVENT` at which the member list is read. Several reads are needed,
+ * because the new tags can arrive after the event.
+ */
 const READ_DELAYS_MS = [0, 30, 90, 200, 500] as const
 /** The members are also read at this interval, since some changes have no event. */
 const POLL_MS = 1_000
 const CONNECT_TIMEOUT_MS = 5_000
 const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
-/** Assumed for every received query, because RPC does not send the timeout of a query. */
+/**
+ * The timeout that is assumed for every received query, because RPC does not report a query's real
+ * timeout.
+ */
 const QUERY_TIMEOUT_MS = 15_000
 
 /**
@@ -98,7 +104,10 @@ class RemoteSerf implements GossipBackend {
   #stats: Record<string, string> = {}
   /** The tags that Muster has set, without Serf's own. */
   #tags: Tags
-  /** The names of all tags that Muster has set since its start, to remove the old ones. */
+  /**
+   * The names of all tags that Muster has set since its start. They show which tags must be removed
+   * from Serf.
+   */
   readonly #tagNames: Set<string>
   #state: SerfState = 'alive'
 
@@ -178,7 +187,10 @@ class RemoteSerf implements GossipBackend {
     this.#readSoon()
   }
 
-  /** Serf's own tags stay. @throws RpcRefusedError if all tags together exceed 512 bytes */
+  /**
+   * Replaces Muster's tags. The Serf agent's own tags stay.
+   * @throws RpcRefusedError if all tags together exceed 512 bytes
+   */
   async setTags(tags: Tags): Promise<void> {
     this.#tags = { ...tags }
     for (const name of Object.keys(tags)) this.#tagNames.add(name)
@@ -222,8 +234,8 @@ class RemoteSerf implements GossipBackend {
   }
 
   /**
-   * Uses a new connection for each request, because Serf performs the requests of one
-   * connection one after the other.
+   * Sends a request over a new connection. A shared connection would be slow, because Serf performs the
+   * requests of one connection one after the other.
    */
   async #request<T>(send: (client: RpcClient) => Promise<T>): Promise<T> {
     using client = await this.#connect()

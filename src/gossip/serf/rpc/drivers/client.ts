@@ -46,7 +46,10 @@ interface RpcClientOptions {
   readonly clock?: Clock
 }
 
-/** RE2 expressions. The agent adds `^` and `$`. A missing expression matches everything. */
+/**
+ * Selects members by RE2 expressions. The agent anchors each expression with `^` and `$`. A missing
+ * expression matches everything.
+ */
 export interface MembersFilter {
   readonly name?: string
   readonly status?: string
@@ -84,7 +87,8 @@ export class RpcKeyError extends RpcRefusedError {
 }
 
 /**
- * Events, log lines or answers as they arrive, until `stop`, an abort, or a query's deadline.
+ * A stream of events, log lines or query answers. It ends with `stop`, with an abort, or at a query's
+ * deadline.
  */
 export interface RpcSubscription<T> extends AsyncIterable<T> {
   /** Ends `for await`. The agent sends no more events or log lines. Can be called twice. */
@@ -132,13 +136,16 @@ export class RpcClient implements Disposable {
     this.#connection = new RpcConnection(socket, options, signal)
   }
 
-  /** `connectRpc` calls this. */
+  /** Performs the handshake, and authenticates if there is a key. `connectRpc` calls this. */
   async logIn(authKey: string | undefined, timeoutMs: number): Promise<void> {
     await this.#call('handshake', { version: RPC_VERSION }, { timeoutMs })
     if (authKey !== undefined && authKey !== '') await this.#call('auth', { authKey }, { timeoutMs })
   }
 
-  /** If an expression in the filter is invalid, the agent closes the connection. */
+  /**
+   * Returns the members that match the filter. If an expression in the filter is invalid, the agent
+   * closes the connection.
+   */
   async members(filter?: MembersFilter): Promise<SerfMember[]> {
     if (filter === undefined) return decode(await this.#call('members', {}), membersFromFields)
     const { name = '', status = '', tags = {} } = filter
@@ -239,7 +246,10 @@ export class RpcClient implements Disposable {
     return reply.body
   }
 
-  /** @param decoder returns undefined for a record that only marks the end */
+  /**
+   * Sends a request, and returns the records that follow its answer as a stream.
+   * @param decoder returns undefined for a record that only marks the end
+   */
   async #subscribe<T, C extends RpcCommand>(
     command: C,
     body: RequestBody<C>,

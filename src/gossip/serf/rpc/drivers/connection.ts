@@ -94,7 +94,9 @@ export class RpcConnection {
     })
   }
 
-  /** Call this only when the agent sends no more records for the request. */
+  /**
+   * Removes the feed of a request. Call this only when the agent sends no more records for the request.
+   */
   removeFeed(seq: Seq): void {
     this.#feeds.delete(seq)
   }

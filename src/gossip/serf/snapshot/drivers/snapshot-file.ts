@@ -34,13 +34,16 @@ export class SnapshotFile {
   readonly #deps: Omit<Deps, 'random'>
   #pending = ''
   /**
-   * The Lamport clock for join and leave messages. The file has the time of the last message,
-   * which is 1 less.
+   * The current time of the Lamport clock for join and leave messages. The file stores the time of the
+   * last message, which is this value minus 1.
    */
   #memberClock: LTime = 0
   #fileBytes = 0
   #file: FileHandle | undefined
-  /** The size after the last compaction. The next one waits until the file has doubled. */
+  /**
+   * The file's size after the last compaction. The next compaction waits until the file is twice as
+   * large.
+   */
   #compactedBytes = 0
   /** True if a write has failed or lines were dropped. Then the whole file must be written. */
   #isIncomplete = false
@@ -84,7 +87,7 @@ export class SnapshotFile {
     this.#writeSoon()
   }
 
-  /** Most messages change the member clock, so only its latest value is written. */
+  /** Sets the member clock. Only its latest value is written, because most messages change it. */
   setClock(time: LTime): void {
     if (time === this.#memberClock) return
     this.#memberClock = time

@@ -1,4 +1,7 @@
-/** Sends records to Elasticsearch or OpenSearch. Each has its id as `_id`, so a record that comes again is stored once. */
+/**
+ * Sends records to Elasticsearch or OpenSearch. The record's id is the document's `_id`, so a record
+ * that is sent twice is stored only once.
+ */
 import * as z from 'zod'
 import { type Clock, type Deps, type Log, quoteLine } from '../../../../base/tools/index.ts'
 import { StatusError } from '../../../../base/outbound/index.ts'
@@ -44,7 +47,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   readonly #target: HttpTarget
   readonly #clock: Clock
   readonly #log: Log
-  /** The newest index for which the template was checked. A server that has failed may come back empty. */
+  /**
+   * The last index for which the index template was checked. It is cleared after a failure, because the
+   * server may come back without its templates.
+   */
   #checkedIndex = ''
   readonly #warnings = new Set<string>()
 
@@ -68,7 +74,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     }
   }
 
-  /** Sends records. A record whose fields do not fit the index goes again with only its time and text. */
+  /**
+   * Sends records. A record whose fields do not fit the index's mapping is sent again with only its time
+   * and text.
+   */
   async #send(records: readonly LogRecord[], signal: AbortSignal): Promise<Rejected | undefined> {
     const misfits = await this.#create(records, toEcs, signal)
     if (misfits[0] === undefined) return undefined
@@ -82,11 +91,13 @@ class ElasticsearchSink implements LogSink<LogRecord> {
   }
 
   /**
-   * Stores records in their indexes.
-   * Lifecycle rules close old indexes for good. Records for such an index go into today's, or they would hold up all others.
-   * @param indexAtMs chooses the index. Default: the time of each record
+   * Stores records in their indexes, with one bulk request. Lifecycle rules close old indexes
+   * permanently. Records for a closed index go into today's index, because they would otherwise block
+   * all later records.
+   * @param indexAtMs the time that chooses the index. Default: the time of each record
    * @returns the records that do not fit the mapping
-   * @throws if an item is refused for another reason, such as a full disk. The status is 200 then
+   * @throws if a record is refused for another reason, such as a full disk. The HTTP status is still 200
+   *   in that case
    */
   async #create(
     records: readonly LogRecord[],
@@ -115,7 +126,11 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     return [...misfits, ...(await this.#create(late, toDocument, signal, nowMs))]
   }
 
-  /** Offers the index template. Lines are also sent without it. @throws only if the server is away or busy, or refuses the login */
+  /**
+   * Installs the index template, unless there is one already. If that is refused, it only warns, because
+   * lines can be sent without the template.
+   * @throws only if the server is unreachable or busy, or refuses the login
+   */
   async #offerTemplate(index: string, signal: AbortSignal): Promise<void> {
     const { name, body } = indexTemplate(this.#index)
     const path = `/_index_template/${name}`
@@ -147,7 +162,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     }
   }
 
-  /** True if the index has a template of the older kind. The server would ignore that as soon as the index has one of the newer kind. */
+  /**
+   * True if a legacy template (`/_template`) matches the index. Installing Muster's composable template
+   * would make the server ignore the legacy one.
+   */
   async #hasOldTemplate(index: string, signal: AbortSignal): Promise<boolean> {
     const request = { path: '/_template', query: { filter_path: '*.index_patterns' }, signal }
     const answer = await this.#target.ask(request, z.unknown()).catch((failure: unknown) => {
@@ -159,7 +177,10 @@ class ElasticsearchSink implements LogSink<LogRecord> {
     )
   }
 
-  /** Logs a warning only once. The agent's log is shipped, too, so a warning for each page would cause the next page. */
+  /**
+   * Logs each warning only once. The agent's own log is shipped too, so a warning for each page would
+   * produce new pages for ever.
+   */
   #warnOnce(sentence: string, problem: string): void {
     if (!this.#warnings.has(sentence)) this.#log.warn({ sink: this.name, problem }, sentence)
     this.#warnings.add(sentence)
@@ -186,12 +207,15 @@ function timeAndText({ atMs, text }: LogRecord): object {
   return { '@timestamp': new Date(atMs).toISOString(), message: text }
 }
 
-/** True if the index has the record. With 409, it has it from an earlier request. */
+/** True if the record is stored. The status 409 means that an earlier request has already stored it. */
 function isStored({ status }: Item): boolean {
   return status === 200 || status === 201 || status === 409
 }
 
-/** True if the index takes no records until an operator acts. The block of a full disk does not count: it has the status 429, and ends by itself. */
+/**
+ * True if the index is closed or blocked until an operator acts. False for the block on a full disk,
+ * which has the status 429 and ends by itself.
+ */
 function isClosed({ status, error }: Item): boolean {
   return error?.type === (status === 403 ? 'cluster_block_exception' : 'index_closed_exception')
 }

@@ -17,9 +17,15 @@ const { O_APPEND, O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
 const OPEN_FLAGS = O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW | O_NONBLOCK
 /** The maximum length of a line. The longest record takes fewer bytes as JSON. */
 const LINE_BYTES_MAX = 2 ** 20
-/** So many bytes tell a line of Muster from other text: `{"@timestamp":"`, or the date. */
+/**
+ * The number of leading bytes that distinguish Muster's lines from other text. Muster's lines begin with
+ * `{"@timestamp":"`, or with a date.
+ */
 const LINE_START_BYTES = 15
-/** The standard streams, to which a container can write its access log. They are links, but only root can change them. */
+/**
+ * The paths of the standard streams, to which a container can write its access log. They are allowed
+ * although they are symbolic links, because only root can change them.
+ */
 const STREAMS = ['/dev/stdout', '/dev/stderr']
 const NEWLINE = 0x0a
 
@@ -29,7 +35,10 @@ export function jsonFileSink(settings: Settings): LogSink<LogRecord> {
   return { name: settings.path, write: records => append(records.map(lineOf).join(''), settings) }
 }
 
-/** Writes each text after its time. The file has no limit, as the access logs of other web servers have none. */
+/**
+ * Writes one line of plain text for each record: the time, then the text. The file has no size limit,
+ * like the access logs of other web servers.
+ */
 export function textFileSink(path: string): LogSink<LogRecord> {
   const lineOf = ({ atMs, text }: LogRecord) => `${new Date(atMs).toISOString()} ${text}\n`
   const write = (text: string) =>
@@ -47,7 +56,11 @@ async function append(text: string, settings: Settings): Promise<void> {
   await appendIfItFits(lines, { ...settings, max_bytes: Number.POSITIVE_INFINITY })
 }
 
-/** Appends the lines if they fit into the file. An empty file takes any page. @throws the system's error. Then the file has none of the lines */
+/**
+ * Appends the lines unless the file would exceed `max_bytes`. An empty file accepts any size.
+ * @returns false if the lines do not fit
+ * @throws the system's error. Then none of the lines are in the file
+ */
 async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Promise<boolean> {
   const file = await openLog(path)
   try {
@@ -80,8 +93,8 @@ async function openLog(path: string): Promise<FileHandle> {
 }
 
 /**
- * Removes the half line of an agent that was killed while it wrote. That record comes again. Text that
- * is not Muster's stays, and gets the end of its line.
+ * Makes the file end with a complete line. An unfinished line from a killed agent is removed, because
+ * its record is sent again. Unfinished text from another program is kept, and gets a newline.
  * @returns the new size
  */
 async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
@@ -96,7 +109,10 @@ async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): 
   return size - half.length
 }
 
-/** Returns the form of a line's start. All digits count as the same. */
+/**
+ * Returns the first bytes of a line with each digit replaced by 0, so that lines with different dates
+ * compare as equal.
+ */
 function startOf(line: Buffer): string {
   return line.toString('latin1', 0, LINE_START_BYTES).replace(/\d/g, '0')
 }

@@ -1,4 +1,7 @@
-/** The part that the sinks `elasticsearch` and `otlp` share: login, gzip, the size of requests, and `Retry-After`. */
+/**
+ * The HTTP code that the sinks `elasticsearch` and `otlp` share: login, gzip, request size limits, and
+ * `Retry-After`.
+ */
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import type * as z from 'zod'
@@ -17,16 +20,25 @@ import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
 import type { Rejected } from '../../sink.ts'
 
-/** The most records of one request. A page of very short lines has 100,000 records. With their fields, they would be a request of 30 MB. */
+/**
+ * The most records in one request. A page of very short lines has thousands of records, and their fields
+ * make the request much larger than the page.
+ */
 const BATCH_RECORDS_MAX = 2_000
-/** If a target refuses a single record of this length as too large, then its limit is at fault, and the record is kept. */
+/**
+ * A record of at most this length is never dropped as too large. If a target refuses it with 413, the
+ * target's size limit is wrong, so the record is tried again.
+ */
 const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
 /** The timeout of a request. The loop that calls a sink has a shorter deadline. */
 const ANSWER_MS_MAX = 60_000
 /** The maximum size of an answer: 2 KiB for each record of a batch. */
 const ANSWER_BYTES_MAX = 4 * 2 ** 20
-/** The users as which packages run their log servers. */
+/**
+ * The system users under which packages run their log servers. A local port of these users may receive
+ * the password or token without TLS.
+ */
 const SERVER_USERS = ['elasticsearch', 'opensearch', 'otelcol', 'otelcol-contrib', 'loki', 'alloy']
 
 type Settings = Partial<
@@ -35,7 +47,11 @@ type Settings = Partial<
   readonly url: string
 }
 
-/** Sends records in one request. @returns those that the target will never take. @throws as `LogSink.write` */
+/**
+ * Sends records in one request.
+ * @returns the number of records that the target has rejected permanently, and the reason
+ * @throws in the same cases as `LogSink.write`
+ */
 type SendBatch = (records: readonly LogRecord[]) => Promise<Rejected | undefined>
 
 const compress = promisify(gzip)
@@ -43,7 +59,10 @@ const compress = promisify(gzip)
 export class HttpTarget {
   readonly #clock: Clock
   readonly #client: HttpClient
-  /** The ids that the target has confirmed in a page that has failed later. */
+  /**
+   * The ids of the records in the current page that the target has confirmed. A retry of the page skips
+   * them.
+   */
   #confirmed = new Set<string>()
   #rejected: Rejected | undefined
   #pause: { readonly untilMs: number; readonly failure: StatusError } | undefined
@@ -54,8 +73,9 @@ export class HttpTarget {
   }
 
   /**
-   * Sends a page in batches, in order. If the page comes again after a failure, confirmed batches are left out.
-   * Otherwise a target that takes one request in each second would get the first batch for ever.
+   * Sends a page in batches, in order. When a failed page is retried, the batches that were already
+   * confirmed are skipped. Otherwise a target that accepts one request per second would get the first
+   * batch again and again.
    */
   async writePage(page: readonly LogRecord[], send: SendBatch): Promise<Rejected | undefined> {
     const confirmed = this.#confirmed
@@ -76,7 +96,10 @@ export class HttpTarget {
     return await this.ask({ ...request, method: 'POST', body, headers }, schema)
   }
 
-  /** Sends a request. While the target has asked for a pause, it sends nothing, and throws that answer again. */
+  /**
+   * Sends a request. During a pause that the target has asked for with `Retry-After`, it sends nothing,
+   * and throws the earlier error again.
+   */
   async ask<T>(request: HttpRequest, schema: z.ZodType<T>) {
     if (this.#pause !== undefined && this.#clock.nowMs() < this.#pause.untilMs)
       throw this.#pause.failure
@@ -92,7 +115,10 @@ export class HttpTarget {
     }
   }
 
-  /** Writes a batch. After the status 413, each half is written by itself. */
+  /**
+   * Writes a batch. If the target answers 413 (too large), splits the batch and writes each half
+   * separately.
+   */
   async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
     try {
       this.#confirm(records, await send(records))

@@ -10,7 +10,10 @@ import { HttpTarget, hasStatus } from './http-target.ts'
 const PATH = '/v1/logs'
 
 const count = z.union([z.int().min(0), z.string().regex(/^\d+$/).transform(Number)]).nullish()
-/** The receiver's report of refused records. Some receivers write the names as protobuf has them. */
+/**
+ * The receiver's report of rejected records. Both spellings are accepted, because some receivers use
+ * protobuf's snake_case names.
+ */
 const PartialSuccess = z
   .object({
     rejectedLogRecords: count,
@@ -19,7 +22,10 @@ const PartialSuccess = z
     error_message: z.string().nullish(),
   })
   .nullish()
-/** The receiver's answer. The schema is strict, because another server's `{"status":"ok"}` is no confirmation. */
+/**
+ * The receiver's answer. The schema is strict, so that a `{"status":"ok"}` from some other kind of
+ * server is not taken as a confirmation.
+ */
 const Answer = z
   .strictObject({ partialSuccess: PartialSuccess, partial_success: PartialSuccess })
   .optional()
@@ -43,7 +49,10 @@ export function otlpSink(
     return rejectedIn(value, records.length)
   }
 
-  /** Sends records. Only 400 is final. After each other status, a setting or the receiver is at fault, so the lines are kept. */
+  /**
+   * Sends records. Only the status 400 rejects them permanently. Any other error status means that a
+   * setting or the receiver is at fault, so the records are kept for a retry.
+   */
   async function send(
     records: readonly LogRecord[],
     signal: AbortSignal,

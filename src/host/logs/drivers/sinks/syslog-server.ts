@@ -19,9 +19,10 @@ import { parseSyslogUrl, type SyslogServer } from '../../syslog-url.ts'
 type Settings = NonNullable<ShipSettings['syslog']>
 
 /**
- * The wait after connecting, in which a server can still refuse the connection.
- * TCP has no confirmation. Some servers accept a connection, and close it at once: a proxy without a
- * backend, or TLS 1.3 that refuses the client certificate. Without this wait, they would swallow each page.
+ * The wait after the first write on a new connection, to see whether the server closes it. Syslog over
+ * plain TCP has no confirmation. Some servers accept a connection and close it at once, such as a proxy
+ * without a backend, or a TLS 1.3 server that refuses the client certificate. Without this wait, each
+ * page would be lost unnoticed.
  */
 const REFUSAL_MS = 250
 /** The pause before a TCP keepalive probe. Firewalls forget a connection that is silent for some minutes. */
@@ -29,7 +30,10 @@ const KEEPALIVE_MS = 30_000
 const BATCH_RECORDS_MAX = 500
 const CLOSE_MS = 1_000
 
-/** Keeps one connection. Each new one resolves the name and reads the certificates again. */
+/**
+ * Creates a sink that sends to a syslog server over one persistent connection. Each reconnect resolves
+ * the host name and reads the certificates again.
+ */
 export function syslogServerSink(
   settings: Settings,
   { clock }: Pick<Deps, 'clock'>,
@@ -37,7 +41,10 @@ export function syslogServerSink(
   const server = parseSyslogUrl(settings.url)
   assert(server !== undefined, 'the schema checks the URL')
   let connection: Connection | undefined
-  /** The ids that the server has confirmed in a page that has failed later. So a slow server gets on. */
+  /**
+   * The ids of the records in the current page that the server has confirmed. A retry of the page skips
+   * them, so that a slow server still makes progress.
+   */
   let confirmed = new Set<string>()
   return {
     name: settings.url,
@@ -59,7 +66,10 @@ export function syslogServerSink(
   }
 }
 
-/** @returns a function, because a socket needs its listener for errors at once */
+/**
+ * Reads the TLS files, and returns a function that opens the socket. It does not return the socket
+ * itself, because the caller must add an error listener in the same tick as the socket is opened.
+ */
 async function prepareConnect(
   { host, port, usesTls }: SyslogServer,
   settings: Settings,
@@ -118,7 +128,7 @@ class Connection {
     }
   }
 
-  /** Ends the session properly, because rsyslog logs an error for a session that only breaks off. */
+  /** Closes the session cleanly, because rsyslog logs an error if the connection is just dropped. */
   close(): void {
     if (this.#failure !== undefined) return
     this.#failure = new Error('the connection is closed')
@@ -175,7 +185,10 @@ class Connection {
     return 'accepts the connection, but does not answer; check that this port has the protocol of the URL'
   }
 
-  /** @param problem follows the address in a sentence */
+  /**
+   * Fails the current step, and destroys the socket.
+   * @param problem the error text that follows `host:port`, such as "has closed the connection"
+   */
   #fail(problem: string): void {
     const { host, port } = this.#server
     this.#failure ??= new Error(`${isIP(host) === 6 ? `[${host}]` : host}:${port} ${problem}`)

@@ -13,9 +13,9 @@ interface SyslogOptions {
 }
 
 /**
- * The maximum length of a line.
- * Longer lines are split here. `logger` would split them too, but would read a priority at the
- * beginning of each piece. So an application could send `<0>`, which goes to all terminals.
+ * The maximum length of one message's text. Longer lines are split here. `logger` would also split them,
+ * but it would parse a priority at the start of each piece. An application could then inject `<0>`,
+ * which syslog shows on all terminals.
  */
 const TEXT_BYTES_MAX = 4_096
 

@@ -18,13 +18,16 @@ import type { LogFiles } from './log-files.ts'
 
 const PAGE_BYTES = 256 * 1024
 const PART_BYTES_MIN = 8 * 1024
-/** The pause before the event log is searched again for records that were not there. One read takes a whole segment. */
+/**
+ * The pause before the event log is read again, after a read has not found the expected records. Each
+ * read is costly, because it loads a whole segment.
+ */
 const HISTORY_RETRY_MS = 5_000
 const CANNOT_READ = 'cannot read a log, so it is not shipped; trying again. The other logs are shipped'
 
 /** Joins the logs that pass the filter of one sink into one source. Logs that have a backlog get equal parts of each page. */
 export class AllLogs implements LogSource<LogRecord> {
-  /** True when the services have ended. */
+  /** True when the services have ended, so no more lines will come. */
   isComplete = false
   readonly #files: LogFiles
   readonly #host: HostLogs
@@ -34,7 +37,7 @@ export class AllLogs implements LogSource<LogRecord> {
   #read: Positions | undefined
   #reportedLostBytes = 0
   #gapsWithoutSize = 0
-  /** The number of logs that had more lines than their part of the last page. */
+  /** The number of logs that still had more lines after filling their share of the last page. */
   #busyCount = 1
   #turn = 0
   #historyTried = { lastIndex: -1, atMs: 0 }
@@ -83,13 +86,16 @@ export class AllLogs implements LogSource<LogRecord> {
     return { lines, next: formatPositions(positions), more: busyCount > 0 }
   }
 
-  /** Names a log that cannot be read, so that its lines are not shipped. */
+  /** The name of a log that cannot be read, if there is one. Its lines are not shipped. */
   get unreadableLog(): string | undefined {
     const names = this.#unreadable.size === 0 ? [] : this.#names()
     return names.find(log => this.#unreadable.has(log))
   }
 
-  /** Measures the lines after the positions that the sink has confirmed. */
+  /**
+   * Measures how far the sink is behind, and how much it has lost.
+   * @param confirmed the positions that the sink has confirmed
+   */
   backlog(
     confirmed: Positions,
   ): Pick<SinkStatus, 'behindBytes' | 'behindMs' | 'lostBytes' | 'gapsWithoutSize'> {

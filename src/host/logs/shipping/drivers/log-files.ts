@@ -38,7 +38,11 @@ export class LogFiles {
     return basename(path, '.log')
   }
 
-  /** @returns undefined if the log was just deleted, or has no times yet @throws the system's error */
+  /**
+   * Opens a log, calls `use` with its reader, and closes the log again.
+   * @returns the result of `use`. Undefined if the log was just deleted, or has no recorded times yet
+   * @throws the system's error
+   */
   read<T>(log: string, use: (reader: LogReader) => T): T | undefined {
     try {
       using reader = new LogReader(this.pathOf(log))
@@ -50,8 +54,9 @@ export class LogFiles {
   }
 
   /**
-   * Returns the generation of the event log. Its file is in the event log's directory, so that both are deleted together.
-   * @returns undefined if it cannot be saved now
+   * Returns the generation of the event log: a random id that changes when the event log is created
+   * again. The id is stored in the event log's directory, so that both are deleted together.
+   * @returns undefined if the id cannot be saved now
    */
   eventLogGeneration(random: Random): string | undefined {
     const path = join(this.#stateDir, 'event-log', 'generation')

@@ -10,8 +10,9 @@ export function readPosition(path: string): Promise<string | undefined> {
 }
 
 /**
- * Stores how much of each log was shipped, so that the next agent continues there. It is no `StateFile`, because it
- * is written after each page, and also on a full disk. It does not sync the disk, so a power failure can repeat lines.
+ * Saves how much of each log was shipped, so that the next agent continues there. It does not use
+ * `StateFile`, because it is written after each page, and must work on a full disk. It does not sync, so
+ * lines can be sent twice after a power failure.
  * @throws the system's error
  */
 export async function savePosition(path: string, position: string): Promise<void> {

@@ -28,7 +28,10 @@ export class Shipper {
     this.#deps = deps
   }
 
-  /** Tells the logs which lines a sink still lacks. It works from `configure` on, also before `start`. */
+  /**
+   * Returns which lines of a log must be kept because a sink has not confirmed them. It works as soon as
+   * `configure` has run, even before `start`.
+   */
   readonly keptLines: KeptLines = (path, generation) => {
     const log = this.#files.nameOf(path)
     const copies = [...this.#copies.values()].filter(copy => copy.takes(log))
@@ -57,7 +60,11 @@ export class Shipper {
     return [...this.#copies.values()].flatMap(copy => copy.status() ?? [])
   }
 
-  /** @param lastLines undefined: the services go on, and the next agent sends their lines */
+  /**
+   * Stops shipping.
+   * @param lastLines the time limit for the remaining lines. Undefined if the services keep running, so
+   *   the next agent sends their lines
+   */
   stop(lastLines?: LastLines): Promise<void> {
     this.#isEnded = true
     return this.#changes.run(async () => {

@@ -12,15 +12,18 @@ import type { LogFiles } from './log-files.ts'
 import { readPosition, savePosition } from './position-file.ts'
 
 const WRITE_MS_MAX = 30_000
-/** The time for a page that is on its way when a sink changes, or at a handover. It would come twice otherwise. */
+/**
+ * The time that a page in flight gets to finish when a sink's settings change, or when the next agent
+ * takes over. Without it, that page would be sent twice.
+ */
 const PAGE_MS = 250
 const CANNOT_SAVE =
   'cannot save how far logs are shipped; shipping continues, but the next agent will send some lines again'
 
-/** The time for the last lines, when the services have ended. */
+/** The time limit for shipping the remaining lines after the services have ended. */
 export interface LastLines {
   readonly msMax: number
-  /** This signal cuts the time to that of one page. */
+  /** When this signal aborts, only `PAGE_MS` more are allowed. */
   readonly hurry: AbortSignal
 }
 
@@ -78,7 +81,7 @@ export class SinkCopy {
     await this.#save(formatPositions(new Map(first)))
   }
 
-  /** Begins to send. If the settings have changed, it replaces the sink that runs. */
+  /** Starts sending. If the sink already runs with other settings, it is replaced. */
   async start(spec: SinkSpec, host: HostLogs): Promise<void> {
     const settings = JSON.stringify(spec.settings)
     if (this.#run?.settings === settings) return
@@ -134,7 +137,7 @@ export class SinkCopy {
     return { ...status, failure: { problem: `the log ${log} cannot be read`, forMs } }
   }
 
-  /** Saves the position. Never rejects: a full disk neither repeats a line nor delays the next one. */
+  /** Saves the position. Never rejects, so that a full disk does not cause repeated or delayed lines. */
   async #save(position: string): Promise<void> {
     try {
       await savePosition(positionPath(this.#files, this.#sink.name), position)

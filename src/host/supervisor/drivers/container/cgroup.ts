@@ -1,8 +1,8 @@
 import { type FSWatcher, readFileSync, watch } from 'node:fs'
 
 /**
- * Calls `onDeath` when the last process of a container's cgroup has ended. That is 70 ms before the engine
- * says so. Does nothing if this host does not show the cgroup.
+ * Calls `onDeath` when the last process in a container's cgroup has ended. That is 70 ms before the
+ * engine reports the end. Does nothing if the agent cannot see the cgroup.
  * @returns a function that ends the watch
  */
 export function watchCgroup(pid: number, onDeath: () => void): () => void {

@@ -9,7 +9,7 @@ import { type DockerClient, LogDecoder, type LogFrame } from '../../../../base/d
 export class ContainerLog {
   readonly #engine: DockerClient
   readonly #path: string
-  /** The file with the engine's time of the last line that was appended. */
+  /** The path of the file that stores the engine's timestamp of the last appended line. */
   readonly #timePath: string
   readonly #log: Log
   #hasFailed = false
@@ -27,8 +27,9 @@ export class ContainerLog {
   }
 
   /**
-   * Reads the output until it ends: with the container, or with the engine. Lines that cannot be written are lost, as
-   * those of a process. Otherwise, nobody would see the end of a container while the disk is full.
+   * Copies the container's output until the container or the engine ends. Lines that cannot be written
+   * are dropped, as they are for a process. Otherwise the agent would not notice the container's end
+   * while the disk is full.
    * @throws EngineError, EngineUnreachableError
    */
   async follow(id: string, signal: AbortSignal): Promise<void> {
@@ -67,7 +68,10 @@ export class ContainerLog {
   }
 }
 
-/** Returns the second in which a line was written. Podman does not understand parts of a second. */
+/**
+ * Converts a line's timestamp to the parameter `since`, in whole Unix seconds. Podman does not accept
+ * fractions of a second.
+ */
 function sinceOf(time: string): number | undefined {
   return time === '' ? undefined : Math.floor(Date.parse(time) / 1000)
 }

@@ -46,14 +46,23 @@ import { cgroupOf, watchCgroup } from './cgroup.ts'
 /** The labels that name the agent and the service of a container. */
 const AGENT_LABEL = 'muster.agent'
 const SERVICE_LABEL = 'muster.service'
-/** The label with a record for the next agent, in case this agent is killed before it has saved the file. */
+/**
+ * The label that holds a copy of the `ProcessRecord`. The next agent reads it if this agent is killed
+ * before it has saved the record file.
+ */
 const RECORD_LABEL = 'muster.record'
-/** The placeholder for a process that has not started, or is not seen. 2 is the lowest pid of a valid record. */
+/**
+ * The placeholder for a process that has not started yet, or that the agent cannot see. Its pid is 2,
+ * the lowest that `parseRecord` accepts.
+ */
 const NO_PROCESS: ProcessIdentity = { pid: 2, startTime: '', bootId: '' }
 
 /** After an error of the engine, the next try follows after this time. */
 const RETRY_MS = 500
-/** After the end of a container's output, the engine needs some milliseconds for its exit status. */
+/**
+ * The wait after a container's output has ended. The engine needs some milliseconds until it has the
+ * exit status.
+ */
 const END_MS = 20
 /** The timeout of a kill. The engine answers when the container has ended. */
 const KILL_MS_MAX = 10_000
@@ -192,7 +201,10 @@ export class ContainerRuntime implements Runtime {
     return { [AGENT_LABEL]: this.#paths.record.replace(/\/[^/]*$/, ''), [SERVICE_LABEL]: this.#key }
   }
 
-  /** Asks the engine only if the saved process is not seen, because an engine can hang for long. */
+  /**
+   * Returns the record of this service's running container, if there is one. It asks the engine only if
+   * the saved process is not visibly alive, because the engine can hang for a long time.
+   */
   async #recordOfRunning(): Promise<ProcessRecord | undefined> {
     const saved = this.#recordFile.read()
     if (saved?.containerId !== undefined && isAlive(saved)) return saved
@@ -267,8 +279,8 @@ export class ContainerRuntime implements Runtime {
   }
 
   /**
-   * Reads the output until the container has ended. If somebody restarts the container, that is an end, too,
-   * because it can have another address then.
+   * Copies the output until the container has ended, and returns the reason. An external restart of the
+   * container also counts as an end, because its IP address can change.
    * @returns undefined after `release`
    */
   async #untilEnded(id: string, mainProcess: ProcessIdentity): Promise<ServiceReason | undefined> {
@@ -309,7 +321,10 @@ export class ContainerRuntime implements Runtime {
     }
   }
 
-  /** Reports the end of a container that the engine cannot kill. Otherwise the agent could not end. */
+  /**
+   * Gives up on a container that the engine cannot kill: sends SIGKILL to its main process directly, and
+   * reports the end. Otherwise the agent could never stop.
+   */
   #abandon(id: string): void {
     const fields = { container: id.slice(0, 12) }
     this.#deps.log.error(fields, 'the engine does not answer; killing the main process of a container')
@@ -339,7 +354,7 @@ export class ContainerRuntime implements Runtime {
       })
   }
 
-  /** Runs a health check in the container. @returns the problem */
+  /** Runs a health check in the container. @returns the problem, or undefined if the check passes */
   async #runTest(id: string, test: readonly string[], timeoutMs: number): Promise<string | undefined> {
     if (test[0] === 'NONE') return undefined
     const signal = AbortSignal.timeout(timeoutMs)

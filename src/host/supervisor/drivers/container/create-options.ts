@@ -3,7 +3,10 @@ import { wordsOf } from '../../words.ts'
 
 type Healthcheck = NonNullable<ServiceSpec['healthcheck']>
 
-/** The limits of the engine's own log. The engine deletes older lines, which Muster has copied before for `muster logs`. */
+/**
+ * The limits of the engine's own log of a container. Older lines may be deleted, because Muster has
+ * already copied them for `muster logs`.
+ */
 const LOG_FILES = { 'max-size': '10m', 'max-file': '2' }
 
 /** Returns the body of `POST /containers/create`, in the engine's own names. */
@@ -42,7 +45,10 @@ export function createOptions(spec: ServiceSpec, labels: Readonly<Record<string,
   }
 }
 
-/** Returns the names by which other containers find the service on a network of the user's own. `web.2` is no valid host name. */
+/**
+ * Returns the network aliases by which other containers find the service on a user-defined network. The
+ * replica `web.2` gets `web` and `web-2`, because `web.2` is not a valid host name.
+ */
 export function aliasesOf({ name, replicaOf }: ServiceSpec): readonly string[] {
   return replicaOf === undefined ? [name] : [replicaOf, name.replace('.', '-')]
 }
@@ -91,7 +97,7 @@ function bindingsOf(ports: readonly PublishedPort[]): object {
   return bindings
 }
 
-/** Converts the forms of a Compose file to that of the engine. */
+/** Converts `healthcheck.test` from Compose's form, a string or a list, to the engine's list form. */
 export function healthTestOf(test: string | readonly string[]): readonly string[] {
   return typeof test === 'string' ? ['CMD-SHELL', test] : test
 }

@@ -21,7 +21,7 @@ import { type BeforeStep, type ServiceSpec, stepSpecOf } from '../../spec.ts'
 import { commandFor } from './command.ts'
 import type { ServicePaths } from './launch.ts'
 
-/** The time from SIGTERM to SIGKILL, for a step that must end. */
+/** The time from SIGTERM to SIGKILL, for a step that has timed out or is aborted. */
 const KILL_MS = 5_000
 
 /**
@@ -44,7 +44,7 @@ export async function runBefore(
   }
 }
 
-/** Runs one step. @returns undefined if the start may go on */
+/** Runs one step. @returns why it has failed, or undefined if the start may go on */
 async function problemOf(
   spec: ServiceSpec,
   step: BeforeStep,
@@ -87,7 +87,11 @@ async function problemOf(
   }
 }
 
-/** Checks a step again before it runs. The configuration was checked when it was loaded, but an earlier step may have given a directory to the user. */
+/**
+ * Returns an error text if a step with `as_root` uses a path that the service's user can change. This
+ * was already checked when the configuration was loaded, but an earlier step may have changed the owner
+ * of a directory.
+ */
 function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): string | undefined {
   const account = as_root && user !== undefined ? findAccount(user) : undefined
   if (account === undefined || account.uid === 0) return undefined
@@ -100,7 +104,10 @@ function dangerOf({ user }: ServiceSpec, { command, as_root }: BeforeStep): stri
   )
 }
 
-/** Takes the lock of the steps. A step of a killed agent may still run, and it gets its time, because two migrations must not run at once. */
+/**
+ * Takes the lock that is held while a step runs. A step that a killed agent has started may still hold
+ * it. That step gets up to `timeout` to finish, because two migrations must not run at once.
+ */
 async function lockAfterLastStep(
   path: string,
   { timeout }: BeforeStep,

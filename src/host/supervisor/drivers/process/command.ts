@@ -12,7 +12,10 @@ export interface SpawnCommand {
   readonly options: { readonly detached: true; readonly env: NodeJS.ProcessEnv; readonly cwd?: string }
 }
 
-/** The variables that each process gets. Its output is a file, so Python would keep its lines in a buffer, and lose them at the stop. */
+/**
+ * The default environment of each process. Its output goes to a file, so Python would buffer its lines,
+ * and lose them when it is stopped.
+ */
 const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
 /** A wrapper that enters the directory in its first argument, and runs the other arguments. */
 const IN_DIRECTORY = ['/bin/sh', '-c', 'cd -P -- "$1" && shift && exec "$@"', 'muster']
@@ -22,7 +25,8 @@ const AS_PROGRAM = ['/bin/sh', '-c', 'exec "$0" "$@"']
 const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] as const
 
 /**
- * Returns what starts a service's command in a new session, with its user, variables and directory.
+ * Returns the arguments for `spawn` that start a service's command in a new session, with its user,
+ * variables and directory.
  *
  * With a `user`, the rights are dropped first. Only then come the directory, the variables and the search
  * for the program, because the application can often change all three (docs/decisions/0018).
@@ -69,7 +73,10 @@ export function commandFor(spec: ServiceSpec): SpawnCommand {
   return { file, args, uid: account.uid, options: { detached: true, env: Object.fromEntries(packed) } }
 }
 
-/** False if the agent may not look. The service's user may have more rights there, as on NFS. */
+/**
+ * True if the path is known not to exist. False if the agent has no permission to check, because the
+ * service's user may have more rights there, as on NFS.
+ */
 function isMissing(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false }) === undefined

@@ -37,7 +37,10 @@ export async function runFinish(
   }
 }
 
-/** Returns the first two arguments of `finish`, as S6 gives them. */
+/**
+ * Returns the first two arguments of `finish`, as in S6: the exit status (256 after a signal), and the
+ * signal's number (or 0).
+ */
 function statusOf(reason: ServiceReason): [string, string] {
   if (reason.code === 'killed') {
     const signals: Readonly<Record<string, number>> = constants.signals

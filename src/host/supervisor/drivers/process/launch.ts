@@ -40,16 +40,22 @@ export interface ServicePaths {
   readonly end: string
   readonly log: string
   readonly fifo: string
-  /** The file behind the file descriptor `ready.fd`. */
+  /**
+   * The file that the service gets as file descriptor `ready.fd`. It writes a line there when it is
+   * ready.
+   */
   readonly ready: string
   /** The file into which a shim writes the exit status. */
   readonly status: string
-  /** The engine's time of the last line from a container. Written before a container starts. */
+  /**
+   * The file with the engine's timestamp of the last line from a container. It is created before the
+   * container starts.
+   */
   readonly engineTime: string
 }
 
 interface Launched {
-  /** The shim, or else the process itself. */
+  /** The agent's direct child: the shim if there is one, or else the service's process. */
   readonly child: ChildProcess
   readonly identity: ProcessIdentity
   readonly shim?: ProcessIdentity
@@ -130,7 +136,10 @@ export function stdoutPath({ stdoutLog }: ServiceSpec, { log }: ServicePaths): s
   return stdoutLog === undefined ? log : join(dirname(log), `${stdoutLog.name}.log`)
 }
 
-/** Names a script's missing interpreter. The kernel says "no such file" also of a script that is there, if its first line names no program. */
+/**
+ * Checks whether the interpreter in a script's `#!` line is missing, and returns an error text if so.
+ * The kernel only reports "no such file" in that case, although the script itself exists.
+ */
 async function interpreterProblem(spec: ServiceSpec): Promise<string | undefined> {
   if (spec.user !== undefined) return undefined // root does not read a user's file
   const script = resolve(spec.cwd ?? '.', argvOf(spec)[0])

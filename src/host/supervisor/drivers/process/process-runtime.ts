@@ -37,7 +37,10 @@ import { LogTail } from '../../../logs/index.ts'
 import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
 import { StopSignal } from './stop-signal.ts'
 
-/** The maximum length of a FIFO's path. It is that of the unix sockets, which are in the same directory. */
+/**
+ * The maximum length of a FIFO's path. It is the same limit as for the unix sockets in the same
+ * directory.
+ */
 const PATH_BYTES_MAX = 96
 const CHILDREN_POLL_MS = 50
 const READY_BYTES_MAX = 2 ** 20
@@ -61,7 +64,10 @@ export class ProcessRuntime implements Runtime {
   /** The child process. It is set only if this agent started the process. */
   #child: ChildProcess | undefined
   #watch: DeathWatch | undefined
-  /** The last signal that told the process to stop. Then it may end before its children. */
+  /**
+   * The last stop signal that was sent to the process. After a stop signal, the process may end before
+   * its children do.
+   */
   #stopSignal: StopSignal | undefined
   #childrenTimer: Timer | undefined
   /** True from the end of a process until its last children are killed. */
@@ -171,7 +177,10 @@ export class ProcessRuntime implements Runtime {
     for (const path of [record, fifo, ready, status, lock]) rmSync(path, { force: true })
   }
 
-  /** Finds the main process if the previous agent was killed before it saved the record. */
+  /**
+   * Finds the main process by the lock file that it holds. This is needed if the previous agent was
+   * killed before it saved the record.
+   */
   async #lockHolder(): Promise<ProcessRecord | undefined> {
     using lock = await lockFile(this.#paths.lock)
     if (lock !== undefined) return undefined // the lock was free, so no process runs
@@ -211,14 +220,21 @@ export class ProcessRuntime implements Runtime {
     this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
   }
 
-  /** @param shimStatus repeats the status of the process. Undefined if the shim was adopted or killed */
+  /**
+   * Handles the end of the shim.
+   * @param shimStatus the shim's exit status, which is a copy of the service's. Undefined if the shim
+   *   was adopted or killed
+   */
   #onShimEnd(identity: ProcessIdentity, shimStatus: number | undefined): void {
     const status = takeStatus(this.#paths.status) ?? shimStatus
     if (isAlive(identity)) this.#watchWithoutStatus(identity)
     else this.#onExit(reasonFromShim(status, this.#spec, this.#stopSignal !== undefined))
   }
 
-  /** Handles the end of the main process. A shell or `npm start` dies of the stop signal, so the application behind it gets the rest of `stop.timeout`. */
+  /**
+   * Handles the end of the main process. If that is a wrapper such as a shell or `npm start`, it dies at
+   * once from the stop signal. Its children then get the rest of `stop.timeout` to end.
+   */
   #onExit(reason: ServiceReason): void {
     try {
       if (!this.#isReleased && this.#stopSignal?.passOn(reason) === true) {
@@ -252,7 +268,10 @@ export class ProcessRuntime implements Runtime {
     this.#events.ended(cause)
   }
 
-  /** Kills and names what the command left in the background. Such a command ends with status 0. */
+  /**
+   * If the command has exited with status 0, kills any processes that it left in the background, and
+   * adds their pids to the reason.
+   */
   #withBackground(reason: ServiceReason): ServiceReason {
     if (reason.code !== 'exited' || reason.status !== 0) return reason
     const background = this.#killLockHolders()
@@ -260,8 +279,9 @@ export class ProcessRuntime implements Runtime {
   }
 
   /**
-   * Kills children that have left the process group, as php-fpm does. They would go on serving the old
-   * version. The search reads all of /proc, so it comes after the report of the end.
+   * Kills children that have left the process group, as php-fpm does. They would keep serving the old
+   * version. The search reads all of /proc, which is slow, so it runs only after the end has been
+   * reported.
    */
   #killLeftovers(): void {
     if (!this.#mayHaveLeftovers) return

@@ -37,11 +37,14 @@ export interface ProcessRecord extends ProcessIdentity {
   readonly registeredPort?: number | undefined
   /** True if an operator has asked for a new instance. */
   readonly mustRestart?: boolean
-  /** The parent that keeps the exit status. */
+  /** The shim: the parent shell that saves the exit status. See `shim.ts`. */
   readonly shim?: ProcessIdentity | undefined
   /** The process is the main process of a container. */
   readonly isContainer?: boolean
-  /** With this field and the next one, the next agent adopts a container also while the engine does not answer. */
+  /**
+   * The id of the container. With it and `containerIp`, the next agent can adopt the container even
+   * while the engine does not answer.
+   */
   readonly containerId?: string | undefined
   readonly containerIp?: string | undefined
 }
@@ -114,7 +117,10 @@ export class RecordFile {
   }
 }
 
-/** Returns whether the recorded instance is a container. Undefined: it has ended, or there is no record. */
+/**
+ * Returns true if the recorded instance runs as a container, and false if it runs as a process. Returns
+ * undefined if it has ended, or if there is no record.
+ */
 export function isContainerRunning(path: string): boolean | undefined {
   const record = readRecord(path)
   return record !== undefined && isAlive(record) ? record.isContainer === true : undefined
@@ -146,8 +152,8 @@ export function recordOf(spec: ServiceSpec, identity: ProcessIdentity): ProcessR
 }
 
 /**
- * Returns undefined if the recorded process was started with `spec`. Otherwise returns the
- * specification of the process, as far as the record contains it.
+ * Checks whether a recorded process is outdated. Returns undefined if it was started with `spec`.
+ * Otherwise returns its old specification, as far as the record contains it.
  */
 export function outdatedSpecOf(spec: ServiceSpec, record: ProcessRecord): ServiceSpec | undefined {
   const { specHash, stopSignal, stopTimeoutMs, serves, port, registeredPort } = record

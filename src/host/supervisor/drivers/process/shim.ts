@@ -19,17 +19,30 @@ import type { ServiceSpec } from '../../spec.ts'
  * So the shim catches these signals. It must not ignore them, because the service would inherit that.
  */
 const SURVIVE = 'trap : HUP INT QUIT ABRT USR1 USR2 PIPE ALRM TERM'
-/** The script of the shim. The shell's own messages, such as "Killed", stay out of the log. The shell writes only into a file that exists. */
+/**
+ * The shim's script. It runs the command, and writes the exit status to the status file, but only if
+ * that file still exists. The shell's own messages, such as "Killed", are kept out of the log.
+ */
 const SHIM = `${SURVIVE}; exec <&2 2>/dev/null; (exec "$@" 2>&1); s=$?; [ -e "$0" ] && echo $s >"$0"; exit $s`
-/** The handshake of the child: it sends its pid, and runs the program when the agent has answered. So the agent sees even a short run. */
+/**
+ * The script of the shim's child. It sends its pid to the agent, waits for the answer, and only then
+ * runs the program. So the agent can identify even a program that ends at once.
+ */
 const GREET = 'echo $$ >&0 && (read -r go) && exec "$@" </dev/null'
 
-/** Returns the beginning of a command that runs the rest of it under a shim. Its file descriptor 2 must be a socket. */
+/**
+ * Returns a command prefix that runs the following arguments under a shim. The shim's file descriptor 2
+ * must be a socket.
+ */
 export function shimCommand(statusPath: string): string[] {
   return ['/bin/sh', '-c', SHIM, statusPath, systemProgram('setsid'), '/bin/sh', '-c', GREET, 'muster']
 }
 
-/** Lets the shim's child run the program. @throws if that fails. Then the program does not run */
+/**
+ * Completes the handshake with the shim's child, which then runs the program.
+ * @returns the identity of the program's process
+ * @throws if the handshake fails. Then the program does not run
+ */
 export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentity> {
   const socket = shim.stderr as Socket
   const greeting = await new Promise<unknown>(resolve => {
@@ -57,9 +70,10 @@ export function takeStatus(path: string): number | undefined {
 }
 
 /**
- * Converts the status that the shim has written to the reason for the end.
- * A shell reports a signal as the status 128 plus the signal's number. So 143 can be a status or SIGTERM.
- * If the settings list one of the two, that one counts. Otherwise the end counts as a failure.
+ * Converts the status that the shim has written to the reason for the end. A shell reports a signal as
+ * 128 plus the signal's number, so 143 can be a real exit status or SIGTERM. If `restart.success` or
+ * `restart.stop_on` lists one of the two meanings, that meaning is used. Otherwise the end counts as a
+ * failure.
  * @param wasSignalled true if the agent has told the process to stop
  */
 export function reasonFromShim(

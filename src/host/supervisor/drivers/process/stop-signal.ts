@@ -13,8 +13,9 @@ import type { ServiceReason } from '../../reason.ts'
 const SHELL = /^([^\0]*\/)?(a|ba|da|k|mk|z)?sh\0/
 
 /**
- * Brings a stop signal to the program of a service, also behind a shell or `npm start`. No process gets
- * it twice from here. Workers do not get it while their master lives, because the master ends them in its own way.
+ * Delivers a stop signal to a service's program, even if it runs behind a shell or `npm start`. No
+ * process gets the signal twice from this class. Workers do not get it while their master lives, because
+ * the master stops them in its own way.
  */
 export class StopSignal {
   readonly #main: ProcessIdentity
@@ -57,7 +58,10 @@ export class StopSignal {
     return members.length > 0
   }
 
-  /** Returns the children of a shell that will not pass the signal on, and so on downwards. */
+  /**
+   * If `pid` is a shell that will not forward the signal, returns its children, and recursively those of
+   * nested shells. Otherwise returns an empty list.
+   */
   #behind(pid: number, members: readonly ProcessStat[]): ProcessStat[] {
     // A shell catches SIGINT without a `trap`, and waits: from a terminal, its child would have got it, too.
     if (!isShell(pid) || (this.#signal !== 'SIGINT' && catches(pid, this.#signal))) return []

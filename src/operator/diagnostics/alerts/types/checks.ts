@@ -5,7 +5,7 @@ import { nameAndTraffic, typesOf, whyCommand } from './parts.ts'
 
 type ServerCase = CaseWith<'server'>
 
-/** The ways in which a check fails. Each is the end of a sentence. */
+/** The text for each way in which a check can fail. Each text completes a sentence about the server. */
 const FAILURES = {
   status: about =>
     say`${request(about)} answered ${answer(about)}${howOften(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
@@ -69,7 +69,9 @@ export const CHECK_ALERTS = typesOf<ServerCase>('server')({
   },
 })
 
-/** The failures by HAProxy's `check_status`. All others are `answer`. */
+/**
+ * Maps HAProxy's `check_status` to the kind of failure. Any other failed status is of the kind `answer`.
+ */
 const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
   ['L4CON', 'refused'],
   ['L4TOUT', 'unreachable'],
@@ -80,7 +82,10 @@ const BY_CHECK_STATUS: ReadonlyMap<string, CheckFailure> = new Map([
   ['PROCTOUT', 'timeout'],
   ['SOCKERR', 'socket'],
 ])
-/** HAProxy has these words if it knows no better ones, such as `Connection refused`. */
+/**
+ * Translates HAProxy's generic check messages into plain English. HAProxy uses them when it has no
+ * specific message, such as `Connection refused`.
+ */
 const PLAIN_WORDS: ReadonlyMap<string, string> = new Map([
   ['Layer4 timeout', 'the attempt to connect got no answer'],
   ['Layer4 connection problem', 'the connection failed'],
@@ -142,7 +147,10 @@ function haproxyWords({ server }: ServerCase): string {
   return ifKnown`: ${PLAIN_WORDS.get(words ?? '') ?? words}`
 }
 
-/** The service answers the agent of its own host, and refuses that of the balancer. */
+/**
+ * Returns a hint to listen on 0.0.0.0 if the service answers probes from its own host, but refuses the
+ * balancer's probe. Otherwise returns an empty string.
+ */
 function loopbackHint({ server, service }: ServerCase): string {
   const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
   return answersAtHome && server.probe?.failure === 'refused'

@@ -3,7 +3,10 @@ import { type AlertTypes, say } from '../../../../base/tools/index.ts'
 
 /** The configuration in force is not the one that an operator would expect. */
 export type ConfigAlert =
-  /** Another balancer has other values in the settings `paths`. `isSharing`: one of the two has a shared address. */
+  /**
+   * Another balancer has different values for the settings in `paths`. `isSharing` is true if that
+   * balancer or this one has a shared address.
+   */
   | {
       readonly code: 'settings-differ'
       readonly balancer: string

@@ -7,7 +7,10 @@ import { typesOf } from './parts.ts'
 
 type ContainerCase = CaseWith<'labeled'>
 
-/** The words for each reason. With `isWrong`, somebody must repair the container, even if a replica serves. */
+/**
+ * The alert title for each reason why a container gets no requests. `isWrong` makes the alert an error
+ * even if another replica serves, because somebody must repair the container.
+ */
 const REASONS: Record<ContainerReason['code'], { title: Title; isWrong?: true }> = {
   'container-off': { title: is('switched off') },
   'container-created': { title: is('not started') },

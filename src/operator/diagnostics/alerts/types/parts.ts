@@ -1,4 +1,4 @@
-/** The parts that the alerts of this module share. */
+/** Helpers and text fragments that the alert types of this module share. */
 import { age, type AlertType, ifKnown, say, shell, type Topic } from '../../../../base/tools/index.ts'
 import type { Detection } from '../../../../balancer/pool/index.ts'
 import { type Case, hostOf, type Named, poolsOf, poolText, titleOf } from '../cases.ts'

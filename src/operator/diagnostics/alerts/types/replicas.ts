@@ -209,7 +209,10 @@ function failsEverywhere(about: ReplicasCase): boolean {
   return hostsWith(about, 'starts-fail').length === about.replicas.hosts.length
 }
 
-/** The replicas may never get ready, or crash after they were ready. */
+/**
+ * Returns for example `web keep failing on every host`, to follow "replicas of". The text fits both
+ * replicas that never get ready and replicas that crash later.
+ */
 function keepFailing(about: ReplicasCase): string {
   const hosts = hostsWith(about, 'starts-fail')
   const where = failsEverywhere(about) && hosts.length > 1 ? 'every host' : namesOf(hosts)

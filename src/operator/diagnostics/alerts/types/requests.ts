@@ -1,4 +1,4 @@
-/** Alerts that only the requests of this balancer show. `traffic/traffic-watch.ts` raises them. */
+/** Alerts that this balancer derives from its own requests. `traffic/traffic-watch.ts` raises them. */
 import {
   age,
   type AlertType,
@@ -14,7 +14,7 @@ import { checksOnlyPort, poolText, titleOf } from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import type { RequestAlert, RequestCause } from '../request-alert.ts'
 
-/** A crash explains the requests that fail in this time after it. */
+/** For this long after a crash, failed requests are attributed to that crash. */
 const CRASH_AGE_MS_MAX = 15_000
 
 const CAUSES: Readonly<Record<RequestCause['code'], (cause: RequestCause) => string>> = {
@@ -36,7 +36,10 @@ const CAUSES: Readonly<Record<RequestCause['code'], (cause: RequestCause) => str
   'error-answer': ({ requests }) => say`The application answers ${requests} with an error`,
 }
 
-/** These alerts last longer than their impact, so they are no errors. */
+/**
+ * The alert type for all `LASTING_CAUSES`. Its level is only `notice`, because the alert stays after the
+ * requests have stopped failing.
+ */
 const LASTING_CAUSE: AlertType<RequestCause> = {
   topic: 'pool',
   level: 'notice',
@@ -131,7 +134,10 @@ function failureCause({ facts, pool, cause }: RequestAlert & { code: 'requests-f
   return recentCrash(facts, pool) ?? (cause && `${requestCauseText(cause)}${hint}`)
 }
 
-/** A replica is often ready again before its failed requests are counted. Then it has no alert of its own. */
+/**
+ * Describes the newest recent crash of a service in the pool, if any. A replica is often ready again
+ * before its failed requests are counted, so it has no alert of its own that would explain them.
+ */
 function recentCrash({ services }: Facts, pool: string): string | undefined {
   const crashed = services.filter(service => service.pool === pool && service.failure !== undefined)
   const [last] = crashed.toSorted((a, b) => a.stateAgeMs - b.stateAgeMs)

@@ -16,7 +16,7 @@ import { nameAndTraffic, typesOf } from './parts.ts'
 
 type ServiceCase = CaseWith<'service'>
 
-/** A service that has been ready for this long does not keep crashing. */
+/** After a service has been ready for this long, its alert no longer says "keeps crashing". */
 const STABLE_MS = 30_000
 
 const KEEPS_CRASHING: Title = { present: ['keeps crashing', 'keep crashing'], past: 'kept crashing' }
@@ -168,7 +168,10 @@ function lastOutput({ service }: ServiceCase): string {
   return ifKnown`; its last output: ${quoteLine(service.lastLine)}`
 }
 
-/** Does not name the settings as the cause, because a job also ends if its status is not known. */
+/**
+ * Says that a service has ended and is not restarted. The sentence does not blame the restart settings,
+ * because a job also stays ended if its exit status is unknown.
+ */
 function endedSentence(about: ServiceCase): string {
   const { name, pool, reason, stateAgeMs } = about.service
   const subject = pool === undefined ? say`${name}` : theService(about)
@@ -194,7 +197,7 @@ function whyNotReady({ service }: ServiceCase): string | undefined {
   return failure === 'refused' ? problem : `${request} ${problem}`
 }
 
-/** Returns the summary for an end that was no ordinary crash. */
+/** Returns a specific title if the service ran out of memory, or did not get ready in time. */
 function failureTitle({ service }: ServiceCase): Title | undefined {
   if (service.failureCode === 'out-of-memory')
     return { present: 'ran out of memory', past: 'ran out of memory' }

@@ -1,7 +1,10 @@
 /** Alerts about the sinks of `log.ship`. `why/sinks.ts` raises them for all hosts together. */
 import { age, count, type AlertTypes, ifKnown, say, size } from '../../../../base/tools/index.ts'
 
-/** A problem with one key of `log.ship` on `hosts`. `problem` has the sink's words. Numbers are sums for the hosts. */
+/**
+ * A problem with one log sink (a key of `log.ship`) on the listed `hosts`. `problem` is the sink's error
+ * message. Bytes and records are summed over these hosts.
+ */
 export type SinkAlert = { readonly sink: string; readonly hosts: readonly string[] } & (
   | { readonly code: 'sink-fails'; readonly problem?: string; readonly forMs?: number }
   | { readonly code: 'sink-behind'; readonly behindMs: number; readonly bytes: number }
@@ -9,7 +12,10 @@ export type SinkAlert = { readonly sink: string; readonly hosts: readonly string
   | { readonly code: 'sink-rejects'; readonly records: number; readonly problem: string | undefined }
 )
 
-/** Services and requests never wait for a sink, so its alerts are no errors. */
+/**
+ * The properties that all sink alerts share. They are only warnings, because services and requests never
+ * wait for a sink.
+ */
 const SINK = {
   topic: 'host',
   level: 'warning',

@@ -34,6 +34,6 @@ export const ALERT_TYPES = { ...FOUND_ALERTS, ...REQUEST_ALERTS, ...RAISED_ALERT
 export type Code = keyof typeof ALERT_TYPES
 export type FoundCode = keyof typeof FOUND_ALERTS
 
-/** The fields that the words of a code need. */
+/** The values that the texts of the alert with code `C` need. */
 export type FieldsOf<C extends FoundCode> =
   (typeof FOUND_ALERTS)[C] extends AlertType<infer Fields> ? Fields : never

@@ -10,8 +10,9 @@ interface Limits {
 }
 
 /**
- * Keeps the newest lines in two files. When the first one has reached a limit, it replaces the second.
- * Nothing is synced: a killed agent loses no line, and a power failure only the last ones.
+ * Keeps the newest lines in two rotating files. When the current file reaches a limit, it replaces the
+ * `.old` file. There is no fsync: a killed agent loses no line, and a power failure loses only the last
+ * lines.
  */
 export class LineFiles {
   readonly #paths: { readonly new: string; readonly old: string }
@@ -25,7 +26,10 @@ export class LineFiles {
     this.#limits = limits
   }
 
-  /** @throws the system's error. Then the line is lost */
+  /**
+   * Appends a line, and first rotates the files if needed.
+   * @throws the system's error. The line is then lost
+   */
   append(line: string): Promise<void> {
     return this.#jobs.run(async () => {
       const size = (this.#size ??= await this.#measure())
