@@ -99,7 +99,7 @@ test('columns are as wide as their widest cell, and a name cannot move the curso
 test('a log line has a date, a level, a source, a message and fields', () => {
   const time = new Date(2026, 10, 21, 9, 34, 47).getTime()
   const line = formatRecord(
-    JSON.stringify({ level: 30, time, room: 'serf', member: 'web 1', n: 2, msg: 'joined' }),
+    JSON.stringify({ level: 30, time, component: 'serf', member: 'web 1', n: 2, msg: 'joined' }),
   )
   expect(line).toBe('2026/11/21 09:34:47 [INFO] serf: joined member="web 1" n=2')
 })
@@ -110,7 +110,7 @@ test('the output of a service cannot fake a log line', () => {
   const turned = JSON.stringify({
     level: 30,
     time: 0,
-    room: 'serf',
+    component: 'serf',
     member: 'a\u202eb\u009b',
     msg: 'joined \u2066',
   })

@@ -71,7 +71,7 @@ export class BalancerDrains {
   readonly #expiry: DrainExpiry
   readonly #poolAnswers: PoolAnswers
   /** Pool → clock time since which all its live servers have been drained. */
-  readonly #allDrainedSinceMs = new Map<string, number>()
+  #allDrainedSinceMs = new Map<string, number>()
   /** Pools in which drained servers take traffic, because all live servers are drained. */
   #poolsWithSuspendedDrains: ReadonlySet<string> = new Set()
   #timer: Timer | undefined
@@ -141,8 +141,8 @@ export class BalancerDrains {
   }
 
   markDrained(servers: readonly WantedServer[]): readonly WantedServer[] {
-    if (this.active().length === 0) return servers
     this.#updateSuspendedDrains()
+    if (this.active().length === 0) return servers
     return servers.map(server => {
       const record = this.#effectiveDrainOf(server)
       return record === undefined ? server : { ...server, state: 'draining', drain: reasonOf(record) }
@@ -377,13 +377,12 @@ export class BalancerDrains {
     const nowMs = clock.nowMs()
     const before = this.#poolsWithSuspendedDrains
     const suspended = new Set<string>()
-    for (const [pool, servers] of groupBy(this.#poolServers(), server => server.pool)) {
-      if (!this.#shouldSuspendDrains(pool, servers)) {
-        this.#allDrainedSinceMs.delete(pool)
-        continue
-      }
+    const allDrainedSinceMs = new Map<string, number>()
+    const allServers = this.active().length === 0 ? [] : this.#poolServers()
+    for (const [pool, servers] of groupBy(allServers, server => server.pool)) {
+      if (!this.#shouldSuspendDrains(pool, servers)) continue
       const sinceMs = this.#allDrainedSinceMs.get(pool) ?? nowMs
-      this.#allDrainedSinceMs.set(pool, sinceMs)
+      allDrainedSinceMs.set(pool, sinceMs)
       if (nowMs - sinceMs < ALL_DRAINED_MS) continue
       suspended.add(pool)
       if (before.has(pool)) continue
@@ -391,6 +390,7 @@ export class BalancerDrains {
       log.warn({ pool }, what)
       eventLog?.append({ kind: 'guard', guard: 'last server', what, pool })
     }
+    this.#allDrainedSinceMs = allDrainedSinceMs
     this.#poolsWithSuspendedDrains = suspended
     return suspended.size !== before.size || [...suspended].some(pool => !before.has(pool))
   }
@@ -417,7 +417,7 @@ export class BalancerDrains {
 
   #refresh(): void {
     void this.#expiry.check(target => this.#poolServers().some(server => appliesTo(target, server)))
-    if (this.active().length > 0 && this.#updateSuspendedDrains()) this.#balancer.updateServers()
+    if (this.#updateSuspendedDrains()) this.#balancer.updateServers()
   }
 }
 

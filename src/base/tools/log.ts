@@ -20,10 +20,7 @@ export interface Log {
 /** Writes nothing. For tests. */
 export const silentLog: Log = { error() {}, warn() {}, info() {}, debug() {}, child: () => silentLog }
 
-/**
- * Returns a logger that adds the component's name to each line, in the field `room`. Do not rename that
- * field: users' scripts may read it.
- */
+/** Returns a logger that adds the field `component` to each line. */
 export function componentLog(log: Log, component: string): Log {
-  return log.child({ room: component })
+  return log.child({ component })
 }

@@ -101,7 +101,7 @@ export async function runAgent(
 ): Promise<number> {
   const env = takeOwnVariables()
   const readConfig = () => loadConfig({ ...input, env })
-  const { config, fileError } = readFirstConfig({ ...input, env })
+  const { config, fileError } = readConfigOrLastGood({ ...input, env })
   const syslog = config.log.syslog
     ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
     : undefined
@@ -138,10 +138,11 @@ export async function runAgent(
     await agent.ended
     while (agent.isRestarting) {
       signals.detach()
-      const next = readConfig()
-      agent = await startAgent(next, deps)
-      log.info(startupFields(next, agent.node), 'the agent is up')
+      const next = readConfigOrLastGood({ ...input, env })
+      agent = await startAgent(next.config, deps)
+      log.info(startupFields(next.config, agent.node), 'the agent is up')
       signals.attach(agent, () => void reload(agent, readConfig, log))
+      if (next.fileError !== undefined) await reload(agent, readConfig, log)
       await agent.ended
     }
     if (agent.failure !== undefined) signals.exitCode = statusAfter(agent.failure)
@@ -160,7 +161,7 @@ export async function runAgent(
  * Reads the configuration. If the files have an error and no person is at the terminal to correct it,
  * returns the last good configuration. @throws ConfigError
  */
-function readFirstConfig(input: ConfigInput) {
+function readConfigOrLastGood(input: ConfigInput) {
   try {
     return { config: loadConfig(input) }
   } catch (fileError) {

@@ -11,7 +11,7 @@ function logged(format: 'text' | 'json') {
 test('the log keeps lines of all levels in Serf’s form, whatever is printed', () => {
   for (const format of ['text', 'json'] as const) {
     const { log, printed } = logged(format)
-    log.child({ room: 'serf' }).debug({ member: 'a' }, 'explained')
+    log.child({ component: 'serf' }).debug({ member: 'a' }, 'explained')
     log.warn({}, 'healed')
     expect(log.lines.recent()).toEqual([
       expect.stringMatching(/^\d{4}\/\d\d\/\d\d [\d:]{8} \[DEBUG\] serf: explained member=a$/),

@@ -135,8 +135,8 @@ export function messageText(json: string): string {
   return contentText(content)
 }
 
-/** Formats a record as `component: message key=value`. The record's field `room` is the component. */
-function contentText({ msg, room: component, service, ...fields }: Record<string, unknown>): string {
+/** Formats a record as `component: message key=value`. */
+function contentText({ msg, component, service, ...fields }: Record<string, unknown>): string {
   const source = service === undefined ? String(component ?? 'agent') : `service ${String(service)}`
   const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${fieldText(value)}`)
   return escapeControlCharacters(`${source}: ${String(msg ?? '')}${fieldTexts.join('')}`)

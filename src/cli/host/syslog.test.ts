@@ -30,7 +30,7 @@ test('logger gets all lines with facility and Serf’s severity, and without dat
   const reasons: string[] = []
   syslog.onFailure = reason => reasons.push(reason)
   for (const level of [10, 20, 30, 40, 50])
-    syslog.write(level, JSON.stringify({ level, time: 0, room: 'serf', msg: 'said\nso', n: 1 }))
+    syslog.write(level, JSON.stringify({ level, time: 0, component: 'serf', msg: 'said\nso', n: 1 }))
   await syslog.close()
   expect(readFileSync(join(directory, 'logger.args'), 'utf8')).toBe(
     `--prio-prefix --tag serf --id=${process.pid} --size 8192 --socket-errors=on\n`,

@@ -474,5 +474,9 @@ class Listener {
  */
 function visitorOf({ headers }: IncomingMessage): string {
   const address = String(headers['x-forwarded-for']).split(',').at(-1) ?? ''
-  return ipToBytes(canonicalIp(address.trim()) ?? '')?.subarray(0, 8).join() ?? ''
+  return (
+    ipToBytes(canonicalIp(address.trim()) ?? '')
+      ?.subarray(0, 8)
+      .join() ?? ''
+  )
 }

@@ -168,10 +168,10 @@ function Numbers({
 
 export function Time({ ms }: { ms: number | undefined }) {
   if (ms === undefined) return null
-  const [desired, unit] = timeParts(ms)
+  const [amount, unit] = timeParts(ms)
   return (
     <>
-      {desired}
+      {amount}
       <small>{unit}</small>
     </>
   )
