@@ -242,7 +242,9 @@ test('keys outlast the agent but not their time, and a taken port does not stop 
   expect(await statusOf(`${api}/v1/status`, { key })).toBe(200)
   expect(await statusOf(`${api}/v1/status`, { key: old })).toBe(401)
   const counts = (await commandsIn(lb)).filter(line => line.includes('without a valid key'))
-  expect(counts[0]).toMatch(/^unknown \| requests without a valid key \| \d+ refused$/)
+  expect(counts[0]).toMatch(
+    /^unknown \| requests without a valid key, or without the right \| \d+ refused$/,
+  )
 
   const newLink = () => apiRequest(lb.socket, 'POST /v1/keys', { role: 'operator', user: 'anna' })
   const problems = [expect.stringMatching(/cannot listen on .*:7375: .* uses it/) as unknown]
