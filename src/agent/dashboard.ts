@@ -38,8 +38,9 @@ interface DashboardDeps {
 }
 
 /**
- * The default ports of the dashboard. Root uses a port below 1024. Otherwise, another user could take
- * the port while the agent is down, and collect the keys that open pages send.
+ * The default ports of the dashboard. An agent that runs as root uses a port below 1024. Another user
+ * could take a higher port while the agent is down. Open browser tabs would then send their keys to that
+ * user.
  */
 const PORTS = { root: 737, others: 7375 }
 const HAPROXY_FILE_BYTES_MAX = 64 * 2 ** 20

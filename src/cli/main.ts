@@ -4,7 +4,10 @@ import { withTwoDashes } from './options/arguments.ts'
 import { EXIT, fail } from './output/exit.ts'
 import { runMuster } from './program.ts'
 
-/** Returns the arguments after `muster serf`, or after a link to this program named `serf`. */
+/**
+ * Returns the arguments for Serf's command line if the program was called as `muster serf`, or through
+ * a symlink named `serf`. Otherwise returns undefined.
+ */
 function serfArguments(): string[] | undefined {
   const args = process.argv.slice(2)
   if (basename(process.argv[1] ?? '') === 'serf') return args

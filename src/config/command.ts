@@ -6,7 +6,10 @@ export const COMMAND_SERVICE = 'web'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-/** Maps environment variables to the settings that they set in the service of the command after `--`. */
+/**
+ * The environment variables that configure the service from the command after `--`. Maps each variable
+ * to a setting of that service.
+ */
 const VARIABLES = new Map<string, Pick<Setting, 'path' | 'kind'>>([
   ['MUSTER_POOL', { path: 'pool', kind: 'text' }],
   ['MUSTER_PORT', { path: 'port', kind: 'number' }],

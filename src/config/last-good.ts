@@ -15,8 +15,9 @@ export async function saveLastGood({ state_dir, texts }: AgentConfig, log: Log):
 }
 
 /**
- * Loads the configuration from the copies of its files, because the files themselves have an error.
- * Without this, a wrong line in `muster.yaml` would take the host out of service at its next boot.
+ * Loads the last good configuration from the copies that `saveLastGood` has made. It is used if the
+ * real files have an error. Otherwise a wrong line in `muster.yaml` would take the host out of service
+ * at its next boot.
  * @returns undefined if there are no copies, or if this version of Muster cannot use them
  */
 export function loadLastGood(

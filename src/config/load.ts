@@ -25,7 +25,10 @@ export interface ConfigInput {
   readonly flags?: Readonly<Record<string, readonly string[]>>
   /** Only variables whose names begin with `MUSTER_` are used. */
   readonly env?: Variables
-  /** A program and its arguments, for the service `web`. The `CMD` of a container's image. */
+  /**
+   * A program and its arguments, which run as the service `web`. In a container, this is the image's
+   * `CMD`.
+   */
   readonly command?: readonly string[]
   /**
    * True for the command `serf agent`. Then all files are read as Serf's JSON, except `.yaml` and
@@ -157,7 +160,10 @@ function withAbsolutePaths(source: SettingsSource, folder: string): SettingsSour
   return { ...source, value: resolvePaths(source.value, [FileSchema], folder) }
 }
 
-/** A host name with or without a port. The schema accepts `localhost` itself. */
+/**
+ * Matches a host name with or without a port. `localhost` does not match: the schema accepts it without
+ * a lookup.
+ */
 const HOST_NAME = /^(?!localhost\b)([A-Za-z][\w.-]*)(:\d+)?$/
 
 /**

@@ -12,7 +12,7 @@ type Command = string | readonly string[] | undefined
 
 /** Variables that say where programs and libraries are loaded from. */
 const SEARCH_PATHS = ['PATH', 'LD_LIBRARY_PATH', 'LD_PRELOAD', 'NODE_PATH', 'PYTHONPATH', 'BASH_ENV']
-/** Matches a file in a line for HAProxy. */
+/** Matches an absolute file path in a line of HAProxy's configuration, such as `crt /etc/site.pem`. */
 const HAPROXY_FILE =
   /(?:(?:file(?: \d+)?|lua-load\S*|crt(?:-list)?|-f) +|\bmap\w*\()["']?(\/[^\s"',)]+)/g
 
@@ -154,8 +154,8 @@ function filesIn(section: string, servers: Readonly<Record<string, object | unde
 }
 
 /**
- * Returns the files that HAProxy uses as root. For example, a symlink in place of an error page could
- * show any file to visitors.
+ * Returns the files that HAProxy opens as root. Other users must not be able to replace them: a symlink
+ * in place of an error page, for example, could show any file to visitors.
  */
 function haproxyPaths(balancer: NonNullable<CompleteSettings['balancer']>): RootPath[] {
   const { frontends, pools, extra } = balancer

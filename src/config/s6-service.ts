@@ -24,7 +24,7 @@ interface Settings {
 
 interface NamedSettings {
   readonly name: string
-  /** True if there is a file `down`, or no `run`. */
+  /** True if the service directory has a file `down`, or lacks the file `run`. */
   readonly isDown: boolean
   readonly settings: Settings
 }
@@ -54,7 +54,10 @@ export function servicesIn(folder: Folder, path: string, runDir: string, warn: W
 
 type Files = Readonly<Record<string, FileStart | undefined>>
 
-/** With this variable, `with-contenv` in the middle of a script changes nothing. See `commandOf`. */
+/**
+ * This variable makes s6-overlay's program `with-contenv` keep the environment when a script calls it.
+ * `commandOf` handles `with-contenv` in the `#!` line.
+ */
 const CONTENV = { S6_KEEP_ENV: '1' }
 
 /** @param name what S6 calls the service, such as `web` or `web/log` */
@@ -86,8 +89,9 @@ function withLogger(service: Settings, pipe: string): Settings {
 }
 
 /**
- * Runs the logger, and holds the pipe open until SIGTERM, so that the logger does not end when the
- * service restarts. After SIGTERM the logger reads the last lines of the service, and ends.
+ * A shell script that runs the logger. The script holds the pipe open, so that the logger does not end
+ * when the service restarts. On SIGTERM, the script closes the pipe. The logger then reads the
+ * remaining lines, and ends.
  */
 const LOGGER = `${MAKE_PIPE}; exec 9<>"$0"
 trap 'exec 9>&-' TERM
@@ -95,7 +99,7 @@ trap 'exec 9>&-' TERM
 while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done
 exit $status`
 
-/** The logger's stop timeout. It is longer than its service needs to drain and stop. */
+/** The logger's stop timeout. It is long enough for the logged service to drain and stop first. */
 const LOGGER_STOP_TIMEOUT = '60s'
 
 function asLogger(service: Settings, pipe: string): Settings {
@@ -104,7 +108,7 @@ function asLogger(service: Settings, pipe: string): Settings {
 }
 
 /**
- * The timeout that replaces "no limit". S6 has no limit for readiness, nor for `finish` if
+ * The timeout that Muster uses where S6 waits for ever. S6 does so for readiness, and for `finish` if
  * `timeout-finish` is 0.
  */
 const NO_TIMEOUT = '24h'

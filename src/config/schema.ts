@@ -28,8 +28,8 @@ const FACILITIES = [
 ]
 
 /**
- * Returns the number of a syslog facility in RFC 5424. For LOCAL0 to LOCAL7 (16 to 23), it differs from
- * the index in `FACILITIES`, which lacks the facilities 12 to 15.
+ * Returns the number of a syslog facility in RFC 5424. That is its index in `FACILITIES`, except for
+ * LOCAL0 to LOCAL7. These have the numbers 16 to 23, and the list skips 12 to 15.
  */
 export function facilityNumber(facility: string): number {
   return facility.startsWith('LOCAL') ? 16 + Number(facility.slice(-1)) : FACILITIES.indexOf(facility)

@@ -12,8 +12,8 @@ interface ServicesDir extends SettingsSource {
 }
 
 /**
- * More services than this cause a warning, because `services_dir` may be the wrong path. 100 services
- * took 9 s to start on a busy machine.
+ * The agent warns if `services_dir` has more services than this, because the path may be wrong. On a
+ * busy machine, 100 services took 9 s to start.
  */
 const SERVICES_EXPECTED = 200
 

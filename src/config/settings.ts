@@ -7,7 +7,7 @@ export interface Setting {
    * `role`: a text that becomes the tag `role`.
    */
   readonly kind: 'text' | 'number' | 'boolean' | 'inverted' | 'list' | 'tags' | 'role' | 'object'
-  /** The flag without dashes. Empty: there is none. */
+  /** The command-line flag, without its leading dashes. Empty if the setting has no flag. */
   readonly flag: string
   /** The key in Serf's JSON. Empty: there is none. */
   readonly serfKey: string
@@ -111,7 +111,10 @@ export const SETTINGS: readonly Setting[] = ROWS.map(
   },
 )
 
-/** Maps Serf's keys that have no effect here to warnings. Undefined: no warning is needed. */
+/**
+ * The keys of Serf's configuration file that Muster ignores. Each value is the reason that the warning
+ * gives. A key with the value undefined causes no warning.
+ */
 export const SERF_KEYS_WITHOUT_EFFECT: Readonly<Record<string, string | undefined>> = {
   leave_on_terminate: undefined, // this agent always leaves on SIGTERM
   enable_compression: undefined, // has no effect in Serf either
@@ -126,7 +129,10 @@ export function variableOf(path: string): string {
   return `MUSTER_${path.toUpperCase().replaceAll('.', '_')}`
 }
 
-/** Converts the texts of a flag or variable. Invalid text stays, and the schema reports it. */
+/**
+ * Converts the texts of a flag or an environment variable to the setting's type. An invalid text is
+ * returned unchanged, so that the schema reports it.
+ */
 export function valueFromText(setting: Setting, texts: readonly string[]): unknown {
   const last = texts.at(-1) ?? '' // if a flag is repeated, its last value counts
   switch (setting.kind) {

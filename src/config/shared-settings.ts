@@ -25,12 +25,12 @@ import { providers } from '../balancer/providers/schema.ts'
 export type NotCopied = 'command' | 'code' | 'file' | 'host'
 
 export interface LeftOutSetting {
-  /** Such as `balancer.failover.hook`. */
+  /** The path of the setting, such as `balancer.failover.hook`. */
   readonly path: string
   readonly value: unknown
   readonly why: NotCopied
   /**
-   * True if this balancer would treat visitors differently from the other balancer without this setting.
+   * True if the setting affects visitors. Without it, the two balancers would treat them differently.
    */
   readonly isNeeded: boolean
 }
@@ -48,7 +48,7 @@ interface Rule {
   /** Why the setting is not copied. Undefined: it is always copied. */
   readonly why?: NotCopied
   readonly isNeeded?: true
-  /** Returns true for a value that is safe to copy, although the rule has a `why`. */
+  /** Makes an exception to `why`: returns true if this value is safe to copy. */
   readonly isHarmless?: (value: unknown) => boolean
   /**
    * Returns the part of a parsed value that should be equal on all balancers. Default: the whole value.

@@ -50,9 +50,9 @@ export function serfSource(name: string, text: string): SettingsSource {
 }
 
 /**
- * Matches the list settings whose items are concatenated from all sources. These are the lists that Serf
- * concatenates, and the lists that let each site have its own file. For any other list, the last source
- * wins.
+ * Matches the settings whose lists are concatenated from all sources. Serf does this for the join lists
+ * and event handlers. Muster also does it for routes, TLS hosts and certificates, so that each site can
+ * have its own file. For any other list, the last source wins.
  */
 const JOINED_LIST =
   /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/
@@ -97,7 +97,10 @@ function pathsOfLostItems(before: unknown, after: unknown, path: Path): Path[] {
   return itemsOf(before).every(isKept) ? [] : [path]
 }
 
-/** Finds the source of an item in a joined list, and the path that the item has there. */
+/**
+ * Finds the source that an item of a `JOINED_LIST` comes from. Also returns the item's path in that
+ * source.
+ */
 function itemOfJoinedList(sources: readonly SettingsSource[], path: Path) {
   const at = path.findIndex((_, length) => JOINED_LIST.test(path.slice(0, length).join('.')))
   if (at < 0) return undefined

@@ -25,8 +25,8 @@ export type Place = Required<Pick<ConfigProblem, 'where' | 'details'>>
 export interface SettingsSource {
   readonly value: unknown
   /**
-   * Returns where the value at `path` was written. With `wrongKey`, returns where that key was written
-   * in the map at `path`.
+   * Returns the place where the value at `path` was written.
+   * @param wrongKey a key in the map at `path`. If it is given, the result is the place of this key
    */
   place(this: void, path: Path, wrongKey?: string): Place | undefined
   readonly problems: readonly ConfigProblem[]

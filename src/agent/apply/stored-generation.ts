@@ -22,7 +22,7 @@ export interface Generation extends SettingsWithTemplate {
 export interface Rollback {
   /** The number of the generation in force. */
   readonly number: number
-  /** The digest of the configuration in the files, which is not in force. */
+  /** The digest of the settings in the configuration files. The rollback overrides these settings. */
   readonly insteadOf: string
 }
 

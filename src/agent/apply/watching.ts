@@ -26,7 +26,7 @@ async function watch(
   { clock, log }: Omit<Deps, 'random'>,
   signal: AbortSignal,
 ): Promise<void> {
-  /** The versions that the agent has applied. Undefined: the files are not watched. */
+  /** The file versions that the agent has last applied. Undefined while the files are not watched. */
   let applied: FileVersions | undefined
   let previous: FileVersions = new Map()
   const poll = async () => {

@@ -103,8 +103,8 @@ function alertsAboutOthers(deps: ReportDeps): CertificateAlert[] {
 }
 
 /**
- * Returns by how much this balancer's clock is at least ahead of every other balancer that answers.
- * Returns 0 if that is less than `CLOCK_DIFFERENCE_MS_MIN`.
+ * Returns how far this balancer's clock is ahead of all other balancers that answer. The smallest
+ * difference counts. Returns 0 if it is less than `CLOCK_DIFFERENCE_MS_MIN`.
  */
 function clockAheadMs(deps: Pick<ReportDeps, 'certificates' | 'serf'>): number {
   const answering = otherBalancersKnown(deps).filter(([, { isSilent }]) => !isSilent)

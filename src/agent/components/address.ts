@@ -30,9 +30,9 @@ interface Claim {
 }
 
 /**
- * The gossip query in which an active balancer announces its shared addresses to the balancers that do
- * not answer it. The query has no answer, because the direct connection is broken and no answer would
- * arrive.
+ * An active balancer sends this gossip query to the balancers that it cannot reach directly. The query
+ * tells them which shared addresses the sender has. They send no answer, because it would need the
+ * broken direct connection.
  */
 const CLAIM_CALL: Call<Claim, never> = {
   name: 'address-claim',
@@ -162,8 +162,8 @@ async function endKeepAlive({ balancer }: Balancing, { log }: NodeContext): Prom
 }
 
 /**
- * Logs each move of a shared address, and each problem when it begins. Moves also go to the event log,
- * and so do the problems of two active balancers or none.
+ * Logs each move of a shared address, and each problem when it begins. The event log records the moves
+ * and two of the problems: an address has two active balancers, or it has none.
  */
 function logChanges(sharing: Sharing, { log: agentLog, eventLog, scope }: NodeContext): void {
   const log = componentLog(agentLog, 'address')

@@ -111,7 +111,7 @@ export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
   if (gossip !== undefined) await startRpc(config, { ...node, serf: gossip, agent }, scope, signal)
 }
 
-/** Joins the ring in the background, and stays in it when the host's address changes. */
+/** Joins the ring in the background. If the host's address changes, restarts the agent to join again. */
 export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
   const { config, gossip, scope, components } = node
   startJoining(

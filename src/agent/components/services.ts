@@ -137,7 +137,8 @@ export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys>
 }
 
 /**
- * Replaces the services that an earlier agent has started with other settings, as soon as that is safe.
+ * Replaces outdated services as soon as that is safe. A service is outdated if an earlier agent has
+ * started it with other settings.
  */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
   replaceOutdated(node.config.cluster, services, node, node.scope)

@@ -46,7 +46,8 @@ export class Shipping {
   #logs: HostLogs | undefined
   #stopBeganMs: number | undefined
   /**
-   * The signal that a second `stop` aborts. Set only if the whole host stops, and not for a handover.
+   * A signal that aborts when the agent's `stop` is called a second time. Set only if the whole host
+   * stops, and not for a handover.
    */
   #forcedStop: AbortSignal | undefined
 
@@ -80,8 +81,8 @@ export class Shipping {
   }
 
   /**
-   * Starts to send logs. Call this after adding all components that can delay a stop. The newest
-   * component is notified first, so shipping then learns when the stop really began.
+   * Starts to send logs. Call this after adding all components that can delay a stop. Components learn
+   * of a stop in reverse order. So shipping learns of it first, and knows when the stop really began.
    */
   async start(node: NodeContext, agent: Agent, balancing: Balancing | undefined): Promise<void> {
     const { components, clock, eventLog } = node

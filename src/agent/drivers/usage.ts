@@ -127,7 +127,10 @@ export async function readDisk(path: string): Promise<HostReport['disk'] | undef
   return disk && { freeBytes: disk.bavail * disk.bsize, totalBytes: disk.blocks * disk.bsize }
 }
 
-/** True if the space left for users other than root is below 1 MiB, and also below 1 % of the disk. */
+/**
+ * True if the disk's free space is below 1 MiB, and also below 1 %. Space that is reserved for root does
+ * not count as free.
+ */
 export function isDiskFull(path: string): boolean {
   try {
     const { bavail, blocks, bsize } = statfsSync(path)

@@ -97,8 +97,9 @@ export class EventLogWriter {
   }
 
   /**
-   * Records that the agent has started, and from now on every change of a member.
-   * @param joinsNow records this node's join. False with `engine: serf`: the node joined earlier
+   * Records that the agent has started. From now on, also records every change of a member.
+   * @param joinsNow if true, this node's own join is recorded, too. It is false with `engine: serf`,
+   * because the real Serf agent has joined earlier
    */
   followMembers(serf: GossipBackend, joinsNow: boolean, scope: Scope): void {
     this.#node = serf.local().name

@@ -1,4 +1,7 @@
-/** Offers Serf's RPC: on a unix socket for Muster's commands and, if asked, on TCP for Serf's. */
+/**
+ * Serves Serf's RPC. Muster's commands use a unix socket. Serf's own commands use a TCP port, which is
+ * open only if `cluster.rpc` is set.
+ */
 import { rpcSocketOf } from '../../cluster/api/index.ts'
 import {
   type Clock,

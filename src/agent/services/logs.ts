@@ -20,8 +20,8 @@ export interface LogSources {
 /** How often a waiting request looks for new lines. One look takes 0.1 ms for each service. */
 const POLL_MS = 100
 /**
- * The time limit for one request of a log search. The client then asks for the next part. So a search
- * ends soon after its client has gone.
+ * One request searches the logs for at most this long. To continue, the client sends another request. So
+ * a search ends soon after its client has gone.
  */
 const SEARCH_MS_MAX = 500
 

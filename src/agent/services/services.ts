@@ -35,10 +35,7 @@ import {
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 
-/**
- * The signals that abort the agent's start, and the choice whether services that have already started
- * keep running.
- */
+/** Lets the caller abort the agent's start, and says what then happens to the started services. */
 export interface StartupAbort {
   /** Aborts the start. This also stops the started services, unless `keepsServices` is true. */
   readonly signal: AbortSignal
@@ -299,8 +296,8 @@ export class HostServices {
   }
 
   /**
-   * Deletes the records of finished drains. Otherwise, the next rollout would report requests that have
-   * failed since an earlier rollout.
+   * Deletes the records of finished drains. Each record has the count of failed requests at the drain's
+   * start. With an old count, the next rollout would report failures from before that rollout.
    */
   #forgetDrains(): void {
     const { courses } = this.#leavingServices
@@ -326,8 +323,10 @@ export class HostServices {
 
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. If the service is
-   * still waiting for the disruption budget, a second call replaces it at once. For a service with
-   * `scale`, a restart also lets an outdated host run replicas again.
+   * still waiting for the disruption budget, a second call replaces it at once.
+   *
+   * A host that has missed a deploy of a service with `scale` is outdated. A restart lets this host run
+   * replicas again.
    * @throws NotFoundError, RefusedError
    */
   restart(service: string, request: RestartRequest = {}): void {
@@ -402,7 +401,7 @@ export class HostServices {
     this.#deps.supervisor.restart(canary)
   }
 
-  /** True if this host can have more replicas of the service than the canary alone. */
+  /** True if the service has `scale`, or several replicas on this host. */
   hasReplicas(service: string): boolean {
     return this.#templateOf(service) !== undefined || this.#namesOf(service).length > 1
   }
@@ -497,8 +496,8 @@ export class HostServices {
   }
 
   /**
-   * Adds a drain that each planned stop must also wait for. It covers senders of requests other than
-   * the ring's balancers.
+   * Adds a drain that each planned stop must also wait for. Use it if a service also gets requests from
+   * outside the ring's balancers, for example through a registry.
    */
   addDrain(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)

@@ -2,7 +2,10 @@ import { createPrivateKey, X509Certificate } from 'node:crypto'
 
 /** A certificate for one host name. Times are in ms since 1970. */
 export interface Certificate {
-  /** The file for HAProxy: a comment with `authority`, the certificate, its chain and its key. */
+  /**
+   * The text of the file for HAProxy. It has the certificate, its chain and its key. A comment in the
+   * first line names the `authority`.
+   */
   readonly pem: string
   /** The URL of the authority's directory. */
   readonly authority: string

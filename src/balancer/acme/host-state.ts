@@ -6,7 +6,7 @@ const [SECOND, MINUTE, HOUR, DAY] = [1_000, 60_000, 3_600_000, 86_400_000]
 
 /** The pause after each failed attempt. Let's Encrypt allows five failures in an hour for each name. */
 const PAUSES_MS = [5 * SECOND, 2 * MINUTE, 15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY] as const
-/** The longest pause after DNS was repaired, or while the authority is unreachable. */
+/** The longest pause between two order attempts, if DNS was repaired or the authority is unreachable. */
 const SHORT_PAUSE_MS = 15 * MINUTE
 /**
  * While the self-check fails, the first order waits this long. It does not wait for ever: behind NAT, a
@@ -33,7 +33,8 @@ export class HostState {
   /** The newest certificate. */
   certificate: Certificate | undefined
   /**
-   * The certificate that HAProxy serves. It is older than `certificate` until HAProxy has loaded that.
+   * The certificate that HAProxy serves now. It differs from `certificate` until HAProxy has loaded the
+   * newest one.
    */
   inForce: Certificate | undefined
   /** True if an operator has run `muster apply` since the last attempt. */
@@ -145,7 +146,9 @@ export class HostState {
     return attempt.atMs + Math.max(pauseMs, Math.min(attempt.retryAfterMs ?? 0, RETRY_AFTER_MS_MAX))
   }
 
-  /** Returns why the order has failed or waits, and on which balancer. */
+  /**
+   * Returns the problem that has failed or delays the order. `by` is the balancer that had the problem.
+   */
   problem(node: string): (OrderProblem & { readonly by: string }) | undefined {
     if (this.#selfCheck === undefined) return undefined // the next pass knows more
     const { problem, by = node } = this.attempt ?? {}

@@ -120,7 +120,10 @@ export class BalancerDrains {
     this.#addresses = addresses
   }
 
-  /** Makes this balancer let every service stop at once, because the balancer itself stops. */
+  /**
+   * Turns off the disruption budget, so that every service may stop at once. Call it when this balancer
+   * itself stops.
+   */
   stopEnforcingBudget(): void {
     this.#poolAnswers.stopEnforcingBudget()
   }
@@ -276,7 +279,10 @@ export class BalancerDrains {
     }
   }
 
-  /** Sums up how HAProxy uses these addresses and their servers. */
+  /**
+   * Reports whether HAProxy still uses these servers: their open sessions, and whether they get new or
+   * sticky clients.
+   */
   async #serverUse(
     addresses: readonly string[],
     servers: readonly NamedServerStatus[],

@@ -1,4 +1,4 @@
-/** Another server of the pool, or a member that should have one there. */
+/** Another server in the same pool. It can also be a member whose server is missing from the pool. */
 export interface PoolNeighbour {
   readonly member: string
   readonly isInTraffic: boolean

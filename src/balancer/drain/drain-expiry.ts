@@ -4,7 +4,10 @@ import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { type Drains, type DrainTarget, nameOf } from './drains.ts'
 
-/** A drain ends when its server has been gone for this long, because another server may get the name. */
+/**
+ * A drain ends when its server has been gone for this long. Otherwise it would affect a new server that
+ * gets the same name.
+ */
 const GONE_MS = 3_600_000
 
 interface ExpiryDeps {

@@ -57,7 +57,11 @@ export class Drains {
     return this.#table.get(nameOf(target))?.writer
   }
 
-  /** Returns the drain of a host's replicas. @param pool undefined for workers */
+  /**
+   * Returns the drain that applies to a host's replicas: a drain of the whole host, or of the host in
+   * `pool`.
+   * @param pool undefined for a service without a pool, such as a background worker
+   */
   ofHost(host: string, pool: string | undefined): DrainRecord | undefined {
     return this.all().find(drain => drain.server === host && (drain.pool ?? pool) === pool)
   }

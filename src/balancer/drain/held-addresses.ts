@@ -47,7 +47,8 @@ export function findMoveRefusal(addresses: AddressesForDrains, node: string): Mo
 
 /**
  * Returns the text that explains why a drain or a leave is refused.
- * @param yes the option `--yes`. It overrides only the refusal that the move would break connections
+ * @param yes the option `--yes`: the operator accepts that moving the address breaks connections. It
+ * overrides no other refusal
  * @returns undefined if the drain or leave may continue
  */
 export function moveRefusalText(refusal: MoveRefusal | undefined, yes = false): string | undefined {

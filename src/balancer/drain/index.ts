@@ -1,7 +1,7 @@
 /**
- * drain: takes servers out of traffic, by agreement with all balancers. A service is drained before
- * it stops. An operator can drain a server or a host, and move a shared address.
- * A pool keeps its minimum, whoever acts.
+ * drain: takes servers out of traffic, by agreement with all balancers. A service is drained before it
+ * stops. An operator can drain a server or a host, and move a shared address. Both kinds of drain
+ * respect a pool's `min_servers`.
  */
 export { askForAddresses } from './address-moves.ts'
 export { BalancerDrains } from './balancer-drains.ts'

@@ -58,8 +58,8 @@ export async function drainLastServer(
 
 /**
  * Waits until the server has no long requests, or until `untilMs`.
- * @returns the lowest number of long requests in the recent answers. The drain does not wait for that
- * many requests
+ * @returns how many long requests remain: the lowest count in the recent answers. The drain may end
+ * while that many requests are still open
  */
 async function waitForLong(
   first: LastServerUse,

@@ -38,7 +38,10 @@ import { waitForTraefik } from './traefik.ts'
 const OUT_MS = 5_000
 /** Replaces `OUT_MS` for a hung server or a pool's last server. Their requests will not end soon. */
 const LAST_OUT_MS = 500
-/** After the stop signal, the last server has this time to end its open requests itself. */
+/**
+ * After the stop signal, a pool's last server has this time to end its open requests. Then the balancers
+ * close them.
+ */
 const CLOSE_AFTER_MS = 1_000
 const CLOSE_TRIES_MAX = 3
 const LOG_AFTER_MS = 1_000
@@ -52,7 +55,10 @@ const BUDGET_POLL_MS = 500
  */
 const SUCCESSOR_MS = 10_000
 const SUCCESSOR_POLL_MS = 50
-/** After this many unanswered queries, the next balancer decides whether a service may stop. */
+/**
+ * The balancer with the lowest name decides whether a service may stop. After this many queries without
+ * its answer, the next balancer decides instead.
+ */
 const BUDGET_TRIES_MAX = 3
 
 interface LeavingDeps {
@@ -73,8 +79,10 @@ interface LeavingDeps {
 /** The progress and the result of a service's last drain, for `muster restart`. */
 export interface DrainCourse {
   /**
-   * The number of open requests that the drain waits for now, and the longest time that it will still
-   * wait. `isLast` is true while a pool's last server is back in traffic because of long requests.
+   * The current wait of the drain:
+   * - `open`: the number of requests that are still open
+   * - `remainingMs`: the longest time that the drain will still wait
+   * - `isLast`: true while a pool's last server is back in traffic because of long requests
    */
   waitsFor?:
     | { readonly open: number; readonly remainingMs: number; readonly isLast: boolean }
@@ -303,9 +311,11 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits until the service is unused. Gives up when `drainMs` has passed and `gracePeriod` has also
-   * aborted. After `drainMs`, an instance that is being replaced waits only for ordinary requests.
-   * WebSockets and sticky clients would keep the old instance in memory for an hour.
+   * Waits until no balancer uses the service. Gives up when `drainMs` has passed and the signal
+   * `gracePeriod` has also aborted.
+   *
+   * If a new instance replaces this one, WebSockets and sticky clients count only until `drainMs`.
+   * Otherwise they would keep the old instance in memory for an hour.
    */
   async #waitThroughGracePeriod(
     service: ServiceStatus,
@@ -337,10 +347,10 @@ export class LeavingServices implements Drainer {
   }
 
   /**
-   * Waits at most `waitMs` until no balancer uses the service, and logs the progress. With
-   * `stop.silent: wait`, it waits longer for a balancer that does not answer.
-   * @returns the number of requests that are still open. Undefined if no balancer reports any use, but
-   * some balancers do not answer
+   * Waits until no balancer uses the service, and logs the progress. The time limit is `waitMs`, except
+   * that `stop.silent: wait` keeps waiting for a balancer that does not answer.
+   * @returns the number of requests that are still open, or undefined if that is unknown: some balancers
+   * do not answer, and the others report no use
    */
   async #waitUntilUnused(
     { name, spec, isUnasked, gracePeriod }: ServiceStatus,

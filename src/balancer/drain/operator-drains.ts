@@ -37,7 +37,7 @@ interface OperatorDrainsDeps {
   readonly state: SharedState
 }
 
-/** Maximum number of drains in a list. Each one needs a request to each balancer. */
+/** The maximum number of drains that `list` returns. Each drain costs one request to every balancer. */
 const LIST_MAX = 64
 const LISTED_AT_ONCE_MAX = 8
 /** Maximum wait for a balancer's answer. The balancer must query HAProxy before it can answer. */
@@ -95,8 +95,9 @@ export class OperatorDrains {
   }
 
   /**
-   * Undoes the drains of a server, or only its drain in one pool. For a failed member, also readmits the
-   * servers that balancers keep out of traffic because they were down.
+   * Undoes the drains of a server, or only its drain in one pool. If a member has failed, balancers keep
+   * those of its servers out of traffic that were down. Undoing lets these servers take traffic again,
+   * too.
    * @throws NotFoundError
    */
   async undo(request: Pick<DrainRequest, 'server' | 'pool' | 'user'>): Promise<UndoneDrains> {
@@ -169,7 +170,10 @@ export class OperatorDrains {
     }
   }
 
-  /** Returns the services of this node whose replicas other hosts will replace before it leaves. */
+  /**
+   * Lists the services that must move before this node leaves. Other hosts will start replacements for
+   * their replicas.
+   */
   servicesToReplace(): string[] {
     const { serf } = this.#deps
     const remaining = remainingReplicas({ server: serf.local().name }, serf.members())

@@ -1,4 +1,7 @@
-/** The questions that stopping services and leaving hosts ask all balancers. They need no ring key. */
+/**
+ * The queries that a host sends to all balancers before it stops a service or leaves the ring. These
+ * queries need no ring key.
+ */
 import { isIP } from 'node:net'
 import * as z from 'zod'
 import type { OwnDrain, TrafficReport } from '../../cluster/api/index.ts'
@@ -10,12 +13,19 @@ import type { PoolBelowMinimum } from './sentences.ts'
 
 /** Maximum wait for an answer. A balancer must query HAProxy before it can answer. */
 const ANSWER_MS = 1_000
-/** Time limit for the answers to a stopping service, and the minimum time from one query to the next. */
+/**
+ * How long a stopping service waits for the balancers' answers. It is also the minimum time from one
+ * query to the next.
+ */
 export const QUERY_MS = 250
 
 /** Asks whether a balancer still uses a stopping service. */
 export interface ServiceDrainRequest extends Address {
-  /** `drain`: only clients of sticky pools may still use the service. `out`: nobody may. */
+  /**
+   * The step of the drain:
+   * - `drain`: only clients of sticky pools may still use the service
+   * - `out`: no client may use the service
+   */
   readonly phase: 'drain' | 'out'
   /** True if the answer should include `tunnels`. To count them, HAProxy must list all its sessions. */
   readonly withTunnels?: boolean | undefined
@@ -44,7 +54,10 @@ export interface PoolAnswer extends TrafficReport {
   readonly isEjected: boolean
   /** The member whose server must take traffic again before the asking service may stop. */
   readonly awaits?: string | undefined
-  /** For `in` and `last`: the pool's failed requests since the start of the balancer's agent. */
+  /**
+   * The number of the pool's failed requests since the balancer's agent started. Set only in the phases
+   * `in` and `last`.
+   */
   readonly failed?: number | undefined
   /**
    * The open requests of the server. Set only in the phase `last`, and only if no other server of the

@@ -1,8 +1,10 @@
-/** The alerts of a service that waits to stop, and the sentence of a drain that is refused. */
+/**
+ * The texts of this module: alerts while a service waits to stop, and the reason for refusing a drain.
+ */
 import { type AlertTypes, count, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
 import { OF_SERVICE } from '../../host/supervisor/sentences.ts'
 
-/** Numbers of servers in a pool that would have too few after a drain. */
+/** The server counts of a pool that a drain would leave below `min_servers`. */
 export interface ServerCounts {
   readonly pool: string
   /** Servers in traffic now. */
@@ -25,7 +27,10 @@ export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
 export type DrainAlert =
   /** A service cannot be stopped yet, because the balancers in `silent` do not answer. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
-  /** A service keeps running until `member` takes traffic. Its pool needs one of these two servers. */
+  /**
+   * A service cannot stop until the server of `member` takes traffic. Otherwise the pool would have too
+   * few servers.
+   */
   | { readonly code: 'budget-waits'; readonly service: string; readonly member: string }
 
 export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {

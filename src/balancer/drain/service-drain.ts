@@ -41,7 +41,9 @@ export interface ServiceUse {
 export interface WaitOptions {
   /** Clock time at which the waiting ends. Default: no time limit. */
   readonly untilMs?: number
-  /** `wait`: waits for silent balancers even after `untilMs`, as long as they are alive. */
+  /**
+   * With `wait`, the waiting continues after `untilMs` while a balancer is alive but does not answer.
+   */
   readonly ifSilent?: 'proceed' | 'wait'
   readonly afterQuery?: (use: ServiceUse) => void
 }
@@ -125,7 +127,10 @@ export async function waitUntilUnused(
   }
 }
 
-/** @param silent balancers whose last answers are too old to count */
+/**
+ * Combines the last answers of the balancers.
+ * @param silent the balancers that have stopped answering. Their old answers are ignored
+ */
 function serviceUse(
   balancers: readonly string[],
   lastAnswers: ReadonlyMap<string, ServiceDrainAnswer>,

@@ -11,8 +11,8 @@ export interface AccessRecord extends Omit<AccessLine, 'backend' | 'address' | '
   /** The server's `ip:port`. */
   readonly address?: string | undefined
   /**
-   * True if the request may be repeated, but even on its last attempt the server closed the connection
-   * without an answer. Such a request may be what crashes the servers.
+   * True if this request may be what crashes the servers. HAProxy was allowed to repeat it, and even on
+   * the last attempt the server closed the connection without an answer.
    */
   readonly isSuspect: boolean
   /** True for an upload that got a 504. HAProxy 2.6 cannot tell whether its client or its server was silent. */

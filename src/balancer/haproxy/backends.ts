@@ -11,9 +11,9 @@ type Loaded = HaproxyControl['loaded']
 
 /**
  * Returns the name under which a backend's requests are counted: its pool, or else the backend's name.
- * @returns undefined if the requests are not counted. That is so for the dashboard, for Muster's stick
- * tables, for `NO_SITE_POOL`, and for a statistics page, which answers a browser's `/favicon.ico` with
- * 503
+ * @returns undefined for the backends whose requests are not counted:
+ * - the dashboard, Muster's stick tables and `NO_SITE_POOL`
+ * - a statistics page, because it answers a browser's `/favicon.ico` with 503
  */
 export function poolOfBackend(backend: string, layout: Layout, loaded: Loaded): string | undefined {
   const name = poolOf(backend)

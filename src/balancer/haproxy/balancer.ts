@@ -33,7 +33,7 @@ import { type BalancerStatus, hasMember, poolStatuses } from './status.ts'
 interface ServerListOptions {
   /** The time at which this node first joined the ring, in ms of the clock. */
   readonly joinedAtMs?: number | undefined
-  /** All known members by name. Their state says why a server is no longer announced. */
+  /** All known members by name. If a server is no longer announced, its member's state explains why. */
   readonly members?: MemberStates
   /**
    * Maps each pool that takes servers from lists, such as a file or a registry, to the state of its
@@ -305,8 +305,8 @@ export class Balancer implements AsyncDisposable {
   }
 
   /**
-   * Returns the `ip:port`s that members announce for a `backend/server` to which the template has given
-   * another port, or no port. Undefined for all other servers.
+   * Returns the `ip:port`s that members announce for this `backend/server`. They differ from HAProxy's
+   * address if the template has changed or omitted the port. Otherwise returns undefined.
    */
   endpointsOf(server: string): readonly string[] | undefined {
     return this.#parts.reconciler.decisions.endpointsOf(server)

@@ -78,7 +78,7 @@ export interface BalancerStatus {
   readonly refused: number
   /** The current problem, for example why HAProxy does not run. */
   readonly problem: HaproxyProblem | undefined
-  /** Settings that HAProxy's file lacks. They prevent lost requests when a server crashes. */
+  /** Settings that HAProxy's file lacks. Without them, requests are lost when a server crashes. */
   readonly missingSettings: readonly MissingSetting[]
   /** A user's template has no `log stdout` line, so the access log stays empty. */
   readonly lacksAccessLog: boolean

@@ -48,8 +48,9 @@ const CODES: Readonly<Record<string, FailureCode>> = {
 }
 
 /**
- * The gRPC statuses that mean a fault of the server, as 5xx does: UNKNOWN, INTERNAL, UNAVAILABLE and DATA_LOSS.
- * OpenTelemetry also counts UNIMPLEMENTED and DEADLINE_EXCEEDED, but the client chooses the method and the deadline.
+ * The gRPC statuses that mean a fault of the server, as 5xx does: UNKNOWN, INTERNAL, UNAVAILABLE and
+ * DATA_LOSS. Unlike OpenTelemetry, Muster leaves out UNIMPLEMENTED and DEADLINE_EXCEEDED. A client can
+ * cause those two, because it chooses the method and the deadline.
  */
 export const GRPC_FAULTS = [2, 13, 14, 15]
 

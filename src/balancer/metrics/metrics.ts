@@ -26,12 +26,12 @@ export interface MetricsDeps extends PoolSamplerDeps, ServerSamplerDeps {
   readonly notableVisitors: () => Promise<NotableVisitors>
 }
 
-/** The shortest pause between two samples. A slow sample shortens the pause after it. */
+/** The shortest pause between two samples. The usual pause is 1 s minus the time that sampling took. */
 const PAUSE_MS_MIN = 500
 const VISITORS_SECONDS = 3
 /** A server that gets no traffic, such as one that outlier detection has ejected, keeps its series for this long. */
 const SERIES_KEPT_MS = 600_000
-/** The limit of servers whose answer times are kept. Further servers have none. */
+/** Answer times are kept for at most this many servers. */
 const TIMED_SERVERS_MAX = 1_000
 /**
  * The upper bounds of the buckets for Prometheus. They are powers of 2, where a `Histogram` is exact.

@@ -108,7 +108,7 @@ export interface ServerSample {
    * connections of mode tcp. With more than 500 open sessions, this number can be some seconds old.
    */
   readonly long: number
-  /** The part of `long` that are tunnels of mode http, such as WebSockets. */
+  /** The number of tunnels in mode http, such as WebSockets. They are included in `long`. */
   readonly tunnels: number
   /** Requests that wait now, and that only this server can take (`qcur`). */
   readonly queued: number

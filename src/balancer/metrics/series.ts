@@ -42,7 +42,9 @@ export class Series {
   readonly times: Histogram = new Map()
   /** The failed requests since the series began, by status and code. */
   readonly failures = new Map<string, Pick<RequestFailure, 'status' | 'code' | 'count'>>()
-  /** The recent request counts, and below them the recent answers. Both lists have the oldest first. */
+  /**
+   * `#counts` has the recent request counts, and `#answers` the recent answers. Both are oldest first.
+   */
   #counts: readonly { atMs: number; count: number; failed: number }[] = []
   #answers: readonly { atMs: number; count: 1; bucket: number; weight: number }[] = []
 

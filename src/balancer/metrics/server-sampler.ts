@@ -56,7 +56,7 @@ export class ServerSampler {
   #hasUntoldTraffic = false
   #long: ReadonlyMap<string, LongSessions> = new Map()
   #listedAtMs = Number.NEGATIVE_INFINITY
-  /** True if sessions have begun, got an answer or ended since HAProxy has listed them. */
+  /** True if the last list of sessions is out of date: a session has begun, got an answer or ended. */
   #isListOutdated = true
 
   constructor(deps: ServerSamplerDeps) {

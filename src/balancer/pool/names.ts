@@ -32,9 +32,11 @@ export function matchesName(typed: string, server: NamedServer): boolean {
 }
 
 /**
- * Converts a name that an operator has typed to the form that drain records and the event log use.
- * @returns `server`: the converted name, or the typed name if it is unknown or ambiguous. `pool`: the
- * typed pool. It is left out if the member has servers in no other pool
+ * Converts a name that an operator has typed to the form that drain records and the event log use. The
+ * result has two fields:
+ * - `server`: the converted name. An unknown or ambiguous name stays as it was typed
+ * - `pool`: the pool that the operator has typed. It is left out if all servers of the member are in
+ *   that pool
  */
 export function resolveServer(
   typed: string,

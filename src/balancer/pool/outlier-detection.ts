@@ -57,8 +57,12 @@ const SERVERS_MAX = 4_096
  */
 const SILENT = { msMin: 1_500, openMin: 3 }
 
-/** The settings of a pool with `outliers: true`. `outliers` is undefined in mode tcp, where HAProxy sees no answers. */
+/**
+ * The settings for outlier detection in one pool. A pool has them if it is configured with
+ * `outliers: true`.
+ */
 export interface DetectionSettings {
+  /** Undefined in mode tcp, where HAProxy sees no answers. */
   readonly outliers: OutlierSettings | undefined
 }
 
@@ -117,8 +121,8 @@ export class OutlierDetection {
   }
 
   /**
-   * True if the server had many requests in the last sample, and answered. If such a server goes down,
-   * its connections were only late, so no failure is recorded.
+   * True if the server had many open requests in the last sample, and still answered. If HAProxy marks
+   * such a server as down, the server was only slow to accept connections. So no failure is recorded.
    */
   isBusy(key: string): boolean {
     return isBusy(this.#traffic.get(key) ?? NO_TRAFFIC)
@@ -219,9 +223,9 @@ export class OutlierDetection {
 }
 
 /**
- * Tells whether outlier detection judges a server. It skips a server whose checks fail, because that
- * server is already out of traffic. An ejected server in maintenance is judged, because HAProxy does not
- * check it.
+ * Tells whether outlier detection judges a server. A server whose checks fail is skipped, because it is
+ * already out of traffic. An ejected server is still judged while it is in maintenance, because HAProxy
+ * runs no checks there.
  */
 function isJudged(server: Readonly<Server>): boolean {
   const { targetState, reason } = server.decision

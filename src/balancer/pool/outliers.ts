@@ -75,8 +75,9 @@ const PROBE_MS_MAX = 5_000
  */
 const CONFIRM_MS_MIN = 10_000
 /**
- * The delay between a peer's answer to a probe and the confirmation that a silent server hangs. After a
- * shared fault, such as a database outage or an overload, all servers answer again within this time.
+ * A silent server is confirmed as hung this long after another server has answered a probe. The delay
+ * rules out a shared fault, such as a database outage or an overload. When such a fault ends, all
+ * servers answer again within this time.
  */
 const WITNESS_MS = 7_000
 /**
@@ -91,7 +92,10 @@ const WITNESSES = 2
 const ANSWERING_MS = 5_000
 /** The minimum number of errors for an ejection. Envoy's `consecutive_5xx` has the same default. */
 const ERRORS_MIN = 5
-/** The number of errors above which all counts are halved. So a long outage of all servers is soon forgotten. */
+/**
+ * When a server has more errors than this, the counts in its `Comparison` are halved. So old errors soon
+ * lose their weight, for example after a long outage of all servers.
+ */
 const ERRORS_MAX = 200
 /**
  * The minimum z² of the two-proportion z-test that compares a server with its peers. It means 4 standard
@@ -105,8 +109,9 @@ const GOOD_SHARE_MAX = 0.6
  */
 const EJECTION = { minMs: 10_000, maxMs: 60_000 }
 /**
- * The duration of an ejection if the server's probe fails, too. Also the time without an ejection after
- * which a server's count of ejections is reset.
+ * This time has two uses:
+ * - An ejection lasts this long if the server also fails its probe, while another server passes it.
+ * - A server's count of ejections is reset after this time without an ejection.
  */
 const RETRY_MS = 5 * 60_000
 /** The number of ejections that confirms a fault, if there was no good answer between them. */
@@ -126,8 +131,8 @@ interface Silence extends Comparison {
 }
 
 /**
- * A suspected fault of a server. `witnessedAtMs` is the time at which a peer first passed a probe during
- * the fault. That shows that the fault does not affect all servers.
+ * A suspected fault of a server. `witnessedAtMs` is the first time during the fault at which another
+ * server passed a probe. Such a probe shows that the fault does not affect all servers.
  */
 interface Suspicion {
   readonly sinceMs: number
@@ -137,13 +142,16 @@ interface Suspicion {
 interface History {
   meanMs: number
   /**
-   * The number of requests that wait for their answer. When the server answers a probe, the waiting
-   * requests become `excused`, because they may be long polls.
+   * The number of requests that wait for their answer. When the server answers a probe, this number is
+   * copied to `excused`. Those requests may be long polls, so they cause no further probe.
    */
   unanswered: number
   excused: number
   silence: Silence | undefined
-  /** Defined while the server has answered neither the running probe nor any request. */
+  /**
+   * Set while a probe waits for the server's answer. Any answer, to the probe or to a request, clears
+   * it.
+   */
   probing: Suspicion | undefined
   didProbeFail: boolean
   /**
@@ -345,8 +353,9 @@ function failsAlone({ didProbeFail, ejection }: History): boolean {
 }
 
 /**
- * Clears a server's errors and ends its ejection after a good answer, because a visitor may have caused
- * the errors on purpose. The ejection stays if only this server fails Muster's own probe.
+ * Clears a server's errors and ends its ejection. It is called after a good answer, in pools where
+ * visitors can choose their server: a visitor may have caused the errors on purpose. The ejection stays
+ * if the server fails Muster's probe while another server passes it.
  */
 function acquit(history: History, nowMs: number): void {
   history.errors = undefined

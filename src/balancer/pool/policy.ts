@@ -23,8 +23,11 @@ export interface DecisionContext {
   /** The name of a server list of the pool, such as a file, that has not been read yet. */
   readonly unreadList: string | undefined
   /**
-   * True if the server has been down while its list cannot be read, and the pool can spare it. Another
-   * program may have its address now.
+   * True if the server should stay out of traffic, because another program may have its address now. All
+   * of these hold then:
+   * - its list cannot be read
+   * - it was down during this outage of the list
+   * - the pool has enough other servers
    */
   readonly isDoubted?: boolean
   /** The member has another server in the pool, which will take traffic soon. */
@@ -32,8 +35,8 @@ export interface DecisionContext {
   /** This agent has seen the server's member in the ring, perhaps long ago. */
   readonly wasMemberKnown: boolean
   /**
-   * The time when members had announced half of the servers that HAProxy had when this agent
-   * started. Undefined until then.
+   * At its start, this agent adopts the servers in HAProxy. This is the time at which half of those
+   * servers had been announced again. Undefined until then.
    */
   readonly halfClaimedAtMs: number | undefined
   /** The end of the server's ejection, if it went down too often. */
@@ -64,9 +67,9 @@ const UNLISTED_POLL_MS = 250
 export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
 
 /**
- * Decides which state one server should have. If its member has failed, the server stays in traffic as
- * long as its checks have never failed. It is removed only if another member takes its address. An
- * outdated server gets traffic only as the last resort.
+ * Decides which state one server should have. The state of its member or list gives the first decision.
+ * Three things can override it: `disabled` in the user's template, an ejection as an outlier, and the
+ * rule that an outdated or backup server gets traffic only as the last resort.
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
   const decision = decideByLiveness(server, context)
@@ -85,8 +88,9 @@ export function decide(server: Readonly<Server>, context: DecisionContext): Deci
 }
 
 /**
- * Tells whether a pool can spare the servers that have been down while their list cannot be read. Most
- * of these servers have only restarted, so they stay out only if enough other servers remain:
+ * Tells whether a pool has enough servers to keep its doubted servers out of traffic. A server is
+ * doubted if it was down while its list could not be read. Most such servers have only restarted. So
+ * they stay out only if enough other servers remain:
  * - at least two, because a stop of the only remaining server would lose requests
  * - at least half of the pool, because the load could be too high for fewer servers
  */
@@ -95,9 +99,11 @@ export function canSpare(unbrokenServing = 0, poolSize = 0): boolean {
 }
 
 /**
- * Decides about a server that outlier detection has ejected. At first the server is only drained. So it
- * keeps its sticky clients, because it may answer again in a moment. When the fault is confirmed, the
- * server goes into maintenance and loses these clients, even if its member is draining it.
+ * Decides about a server that outlier detection has ejected.
+ * - At first the server is only drained. It keeps its sticky clients, because it may recover in a
+ *   moment.
+ * - When the fault is confirmed, the server goes into maintenance and loses its sticky clients. This
+ *   also applies to a server that its member is draining.
  */
 function decideEjection(decision: Decision, { outlier, othersServing }: DecisionContext) {
   if (outlier?.isEjected !== true || othersServing === 0) return undefined
@@ -155,9 +161,11 @@ function waitsForProbe(
 }
 
 /**
- * Decides about a server that its alive member no longer announces. Usually the server is removed at
- * once. But a member that changes its port withdraws the old server before the new server is ready. If
- * no other server of the pool takes traffic, the old server stays until then, at most for `HANDOVER_MS`.
+ * Decides about a server whose member is alive, but no longer announces it. Usually the server is
+ * removed at once.
+ *
+ * There is one exception. A member that changes its port withdraws the old server before the new one is
+ * ready. If no other server takes traffic, the old server waits up to `HANDOVER_MS` for the new one.
  */
 function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): Decision {
   const dueMs = server.livenessSinceMs + HANDOVER_MS
@@ -183,9 +191,9 @@ function decideUnlisted(server: Readonly<Server>, context: DecisionContext): Dec
 }
 
 /**
- * Decides about a server that its list has lost, perhaps by mistake: a registry can lose its data, or
- * its contact with a node. The server stays in traffic while it works. Once it has been down, it stays
- * out, because an untrusted peer may have its address.
+ * Decides about a server that has disappeared from its list, perhaps by mistake. A registry can lose its
+ * data, or its contact with a node. So the server stays in traffic while it works. Once it has been
+ * down, it stays out, because another program may have its address.
  */
 function decideLostByList(server: Readonly<Server>, context: DecisionContext, list: string): Decision {
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
@@ -227,10 +235,13 @@ function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'conta
 }
 
 /**
- * Decides about a server in HAProxy that no member announces. The server stays until this agent has
- * joined the ring and read the pool's lists. If members have announced less than half of HAProxy's
- * servers, the ring may be split. Then the server stays while its checks pass. Once the server has been
- * down, it is drained and removed at once, because an untrusted peer may have its address.
+ * Decides about a server that is in HAProxy, but that no member announces.
+ * - The server stays until this agent has joined the ring and read the pool's lists.
+ * - It also stays while less than half of HAProxy's servers are announced, because the ring may be
+ *   split.
+ * - Otherwise it is drained and removed after `GRACE_PERIOD_MS`, unless it is the last server in
+ *   traffic.
+ * - A server that has been down gets no grace period, because another program may have its address.
  */
 function decideUnclaimed(server: Readonly<Server>, context: DecisionContext): Decision {
   const { nowMs, joinedAtMs, wasMemberKnown, halfClaimedAtMs, othersServing, unreadList } = context

@@ -60,8 +60,8 @@ type Cause =
    */
   | { readonly code: 'failed' | 'failed-unproven' | 'failed-draining' | 'failed-down' }
   /**
-   * The member's agent was the main process of a container that has ended. Something else has its
-   * address now.
+   * The member ran in a container, with its agent as the main process. The container has ended, and
+   * something else has the container's address now.
    */
   | { readonly code: 'container-gone' }
   /** The member has failed. HAProxy does not check the server, so probes by this agent decide. */
@@ -81,8 +81,8 @@ type Cause =
       /** How many requests the server still has, if known. */
       readonly requests: number | undefined
       /**
-       * The drain's time limit, if the drain has reached it. Stored event logs contain this field's
-       * name.
+       * Set if the drain has timed out. The value is the drain's time limit. Do not rename this field:
+       * event logs on disk contain its name.
        */
       readonly lateMs?: number
     }
@@ -105,8 +105,8 @@ type Cause =
    */
   | { readonly code: 'list-lost' | 'list-lost-down'; readonly list: string }
   /**
-   * The server has been down while its list cannot be read. It stays out as long as the pool can spare
-   * it.
+   * The server's list cannot be read, and the server was down during this outage. The server stays out
+   * of traffic as long as the pool has enough other servers.
    */
   | { readonly code: 'list-unknown-down'; readonly list: string }
   /** No provider of the pool lists the server. The server stays until another server takes traffic. */

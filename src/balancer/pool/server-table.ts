@@ -297,8 +297,8 @@ export class ServerTable {
   }
 
   /**
-   * True if the server has been down while its list cannot be read. The `DETECTION_MS` before the list's
-   * first failure count, too, because the failure of a list is noticed late.
+   * True if the server's list cannot be read now, and the server was down during this outage. The outage
+   * counts from `DETECTION_MS` before the first failed read, because Muster notices it late.
    */
   #isDoubted({ wanted: { pool, source }, lastDownMs }: Server): boolean {
     if (lastDownMs === undefined || source?.list === undefined) return false

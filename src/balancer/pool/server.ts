@@ -18,8 +18,8 @@ export interface Decision {
   /** The time of the next decision even if nothing happens, in ms of the clock. */
   readonly recheckAtMs?: number
   /**
-   * True if the server stays out because an untrusted peer may have its address. When the member's agent
-   * is back, the server must pass a probe first.
+   * True if the server stays out of traffic because another program may have its address. The server
+   * returns only after its member's agent is back, and after it has passed a probe.
    */
   readonly isDead?: boolean
   /** The server is draining and will be removed when it has no requests left. */
@@ -122,8 +122,8 @@ export interface Server {
   /** The time at which checks began to fail, in ms of the clock. Undefined if they pass, or in maintenance. */
   downSinceMs: number | undefined
   /**
-   * The last time at which the server was seen down after it had worked. It is cleared when the member's
-   * agent comes back.
+   * The last time at which the server was seen down. It is set only for a server that has worked before.
+   * It is cleared when the agent of the server's member comes back.
    */
   lastDownMs: number | undefined
   /** Start of the drain that precedes the server's removal, ms of the clock. */
@@ -187,8 +187,8 @@ export function serverKey(pool: string, endpoint: string): string {
 export const SERVER_NAME = /^[A-Za-z0-9_.:-]{1,64}$/
 
 /**
- * The name of a pool without servers. It gets the requests for host names that labels may use, but that
- * no container serves now.
+ * The name of a pool that never has servers. It gets the requests for a host name if labels are allowed
+ * to use that name, but no container serves it now.
  */
 export const NO_SITE_POOL = 'muster-no-site'
 

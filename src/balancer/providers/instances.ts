@@ -51,9 +51,9 @@ export function asDraining(instances: readonly Entry[], why: string): Entry[] {
 }
 
 /**
- * Returns the lists to publish, in order. If servers are removed on purpose, a first list still has them
- * as `draining`, and `list` follows. Without that step, `losses.ts` would keep these servers in traffic
- * if they are the majority.
+ * Returns the lists to publish, in order. Servers that are stopped on purpose leave in two steps: the
+ * first list has them as `draining`, and the second list lacks them. Without the first step, `losses.ts`
+ * would keep these servers in traffic if they are the majority.
  */
 export function stepsTo(list: Entries, draining: readonly Entry[]): Entries[] {
   return draining.length === 0 ? [list] : [{ ...list, entries: [...list.entries, ...draining] }, list]

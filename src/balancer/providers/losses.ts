@@ -2,8 +2,8 @@ import { formatAddress } from '../../base/tools/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 
 /**
- * Servers that disappear within this time count as one loss. Leases that lose their connection at the
- * same moment expire within this time.
+ * Servers that disappear within this time count as one loss. If several servers lose their connection to
+ * a registry at once, their leases expire at most this far apart.
  */
 const TOGETHER_MS = 10_000
 /**
@@ -23,8 +23,8 @@ export class Losses {
   #listed = new Map<string, WantedServer>()
   readonly #kept = new Map<string, { readonly server: WantedServer; sinceMs: number }>()
   /**
-   * Maps the address of a server that has disappeared without a drain to the time at which it did,
-   * oldest first. Contains recent losses, and all kept servers.
+   * The servers that have disappeared without a drain: recent losses, and all servers in `#kept`. Maps
+   * each address to the time of its loss, oldest first.
    */
   readonly #gone = new Map<string, number>()
 

@@ -59,7 +59,9 @@ interface Running {
 
 /** An alert names at most this many entries. */
 const NAMED_MAX = 5
-/** The providers whose lists this host's operator writes. They may list loopback addresses. */
+/**
+ * The providers that may list loopback addresses, because this host's own operator writes their lists.
+ */
 const OWN_LISTS = ['file', 'command']
 const LOOPBACK_REFUSAL =
   "its address is the balancer's own loopback. If that is right, add loopback: true to the pool's from"

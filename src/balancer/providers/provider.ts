@@ -40,7 +40,7 @@ export interface ServerList {
   readonly refused?: readonly string[]
   /** Names the parts of the input that have no effect, such as `label "job"`. */
   readonly ignored?: readonly string[]
-  /** The state of the ring, if the servers belong to members, which can fail and leave. */
+  /** The state of the ring. Set only by a provider whose servers belong to members. */
   readonly ring?: RingState
 }
 
@@ -83,13 +83,13 @@ export interface PoolContext extends Deps, RegistryAccess {
   /** The provider's last list for this pool. It may be from before a restart of the agent. */
   readonly lastServers: readonly WantedServer[]
   /**
-   * False if the pool's `from` has changed since `lastServers` was listed. Servers that the new list
-   * lacks then do not count as lost.
+   * True if `lastServers` comes from the same `from` setting that the pool has now. If it is false,
+   * those servers do not count as lost when they are missing in the new list.
    */
   readonly isSameList: boolean
   /**
-   * Returns why an agent that runs as root must not trust a file, or undefined if it may. Can take some
-   * milliseconds.
+   * Checks whether an agent that runs as root may trust a file. A call can take some milliseconds.
+   * @returns why the file is unsafe, or undefined if it is safe
    */
   readonly distrustOf: (path: string) => string | undefined
 }

@@ -8,10 +8,7 @@ import type { ProviderSettings } from './schema.ts'
 import type { ProviderAlert } from './sentences.ts'
 import type { Workload } from './workload.ts'
 
-/**
- * The servers of all providers, with the state of the ring and the lists, which explains missing
- * servers.
- */
+/** The servers of all providers. The fields `ring` and `lists` help to tell why a server is missing. */
 export interface AllServers {
   readonly servers: readonly WantedServer[]
   readonly ring: RingState | undefined
@@ -73,7 +70,7 @@ export class Providers {
 
   /**
    * Returns all servers, each with its source. Some removed servers, such as those of a reaped member,
-   * are returned by only one call.
+   * appear in the result one last time. The next call leaves them out.
    */
   list(): AllServers {
     const lists = this.#ofPools.lists()

@@ -55,8 +55,8 @@ interface OpenList {
 export class Registrations {
   readonly #deps: RegistrationsDeps
   /**
-   * The prefix of each instance ID: `NODE:IP`. It includes the address, because hosts without a ring
-   * would not notice that they have the same name.
+   * The prefix of each instance ID: `NODE:IP`. The IP address keeps the IDs unique. Without a ring, two
+   * hosts can have the same name and not notice it.
    */
   readonly #node: string
   /** True if this host's address was on one of its interfaces at the start. False behind NAT. */
@@ -132,7 +132,10 @@ export class Registrations {
     return this.#wasIpOwn && !ownIps().includes(this.#deps.ip)
   }
 
-  /** Deletes all entries, and waits briefly for that. Call `close` next. */
+  /**
+   * Deletes this host's entries from all registries, and waits briefly until they are gone. Call `close`
+   * next.
+   */
   async withdraw(): Promise<void> {
     this.#isClosed = true
     for (const { list } of this.#lists.values()) list.want([], new Set())

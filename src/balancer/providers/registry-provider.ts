@@ -61,7 +61,7 @@ class RegistryProvider implements Provider {
   readonly #firstLook = deferred()
   #listing: Listing = { unknown: 'it has not answered yet' }
   #listingJson = ''
-  /** Undefined while the registry fails. */
+  /** The last list from the registry. Undefined while calls to the registry fail. */
   #entries: Entries | undefined
   #shrunk: { readonly listed: number; readonly kept: number } | undefined
 
@@ -96,7 +96,8 @@ class RegistryProvider implements Provider {
   }
 
   /**
-   * Drops a server whose checks fail, if the registry no longer lists it and only `Losses` has kept it.
+   * Reports that a server's checks fail. If the registry no longer lists the server, `Losses` stops
+   * keeping it, and it leaves the pool.
    */
   doubt(server: NamedServer): void {
     if (server.pool === this.#context.pool && this.#losses.forget(formatAddress(server)))
@@ -119,8 +120,8 @@ class RegistryProvider implements Provider {
     const { clock, random } = this.#context
     const pause = (ms: number) => sleep(clock, ms, signal).catch(() => undefined) // aborted
     /**
-     * The failures since the last call that has worked for some time. A successful list alone does not
-     * reset the count, because the watch after it can fail each time.
+     * The number of failures in a row. It is reset only when a call has worked for some time. One good
+     * list is not enough, because the watch that follows the list can fail each time.
      */
     let failures = 0
     while (!signal.aborted) {

@@ -13,10 +13,11 @@ export interface Registry {
   /**
    * Yields the whole list at once, and again after each change, until `signal` aborts.
    * - It may yield the same list again.
-   * - It needs no pause against a busy loop: the caller pauses between two lists.
-   * - It must not reuse the index of an earlier call, because the registry may have lost its data.
+   * - It need not pause to avoid a busy loop: the caller pauses between two lists.
+   * - It must not resume from the position of an earlier call, such as Consul's index. The registry may
+   *   have lost its data since then.
    * - It must put a deadline on each wait.
-   * - It may return. That is no failure, and it is called again.
+   * - It may return. That is no failure: the caller then calls it again.
    * @throws an error whose message fits into a sentence: what has failed, and which setting or
    * permission would fix it
    */
@@ -26,8 +27,8 @@ export interface Registry {
 }
 
 /**
- * One complete list from a registry. Each of the registry's entries appears in one of these fields,
- * unless it is not a server now, such as a task that has ended.
+ * One complete list from a registry. An entry that is not a server now is left out, for example a task
+ * that has ended. Every other entry appears in one of these fields.
  */
 export interface Entries {
   readonly entries: readonly Entry[]

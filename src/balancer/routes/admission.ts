@@ -25,8 +25,8 @@ const SETTINGS_OF_LABELS = ['sticky', 'check', 'server_tls']
 const NOT_OF_LABELS = 'its agent has sent names or settings that labels cannot have'
 const TOO_MANY = `labels can have ${ROUTES_MAX} routes, and the last ones are kept for hosts with few`
 /**
- * Above this number of routes, each member may have at most as many routes as are still free. This keeps
- * the last routes for members that have few.
+ * Above this total, the balancer saves the remaining room for members with few routes. A member then
+ * gets more routes only if its own number stays at or below the number of free routes.
  */
 const ROUTES_NEARLY_FULL = 0.8 * ROUTES_MAX
 const NOT_FOUND =
@@ -41,7 +41,7 @@ export interface AdmissionFacts {
   /** The routes that containers ask for, oldest claim first. */
   readonly claims: readonly RouteClaim[]
   readonly formerHosts: readonly string[]
-  /** The pools of `muster.yaml` that have ever had a server or a member. */
+  /** The pools of `muster.yaml` that have ever had a server, or that a member has ever announced. */
   readonly usedPools: readonly string[]
   /** HAProxy's error message for each claim that it refuses, by `claimKey`. */
   readonly refusedByHaproxy: ReadonlyMap<string, string>
@@ -175,9 +175,9 @@ function withBalance(settings: PoolSettings, replicas: readonly RouteClaim[]): P
 }
 
 /**
- * Makes a route for each path in a route's `except`. It leads to the pool of the next best matching
- * route, or else to `NO_SITE_POOL`.
- * @param all all routes, including the refused ones, with the most specific route first
+ * Makes a route for each path in `except`. Each new route leads to the pool of the next best route that
+ * matches the path. If no route matches, it leads to `NO_SITE_POOL`.
+ * @param all every route, including the refused ones, with the most specific route first
  */
 function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Route[] {
   if (except.length === 0) return []
@@ -199,8 +199,8 @@ function exceptionsOf({ host, except = [] }: Route, all: readonly Route[]): Rout
 }
 
 /**
- * Finds the frontends' default pools that nothing uses. If the sites come from labels, such a pool gets
- * only the requests of scanners. Those requests must not wait for a server, or count as failed.
+ * Finds the frontends' default pools that are not in use. If all sites come from labels, only scanners
+ * reach the default pool. Their requests must not wait for a server, and must not count as failed.
  */
 function unusedDefaultPools(own: BalancerSettings, { usedPools }: AdmissionFacts): string[] {
   if (own.template !== 'slots' && own.template !== 'named') return []
@@ -276,9 +276,9 @@ class HostNames {
   }
 
   /**
-   * Returns why a member's labels may not claim `host`, or undefined if they may. The most specific
-   * matching name in `muster.yaml` decides. If the balancer uses that name itself and also opens it to
-   * labels, labels may claim it.
+   * Returns why a member's labels may not claim `host`, or undefined if they may. `muster.yaml` has the
+   * balancer's own host names, and the names that are open to labels. The most specific name that
+   * matches `host` decides. A name that is in both groups counts as open.
    */
   refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>

@@ -16,7 +16,7 @@ export interface RouteSource {
   readonly claims: readonly RouteClaim[]
   /** Host names that were claimed before. Their requests must not fall through to another pool. */
   readonly formerHosts: readonly string[]
-  /** The pools of `muster.yaml` that have ever had a server or a member. */
+  /** The pools of `muster.yaml` that have ever had a server, or that a member has ever announced. */
   readonly usedPools: readonly string[]
   /** Adds to `formerHosts`. @param hosts the host names of the routes that are admitted now */
   remember(hosts: readonly string[]): void
@@ -73,8 +73,9 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /**
-   * Adds the current label routes to the settings `own`. Routes that HAProxy has refused before stay
-   * out, unless the settings have changed: with new settings, HAProxy may accept them.
+   * Adds the current label routes to the settings in `own`. Leaves out the routes that HAProxy has
+   * refused before. If the settings have changed, these routes are tried again, because HAProxy may now
+   * accept them.
    */
   plan(own: T): RoutePlan<T> {
     if (JSON.stringify(own) !== JSON.stringify(this.#inForce.own)) return this.#admit(own, new Map())

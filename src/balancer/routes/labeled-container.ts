@@ -5,10 +5,7 @@ import * as z from 'zod'
 import { ROUTES_MAX, word } from './route-group.ts'
 import type { ContainerReason } from './sentences.ts'
 
-/**
- * The limit of containers with labels on one member. The next limits apply to the routes of one member,
- * the notes of one container, and each text.
- */
+/** The maximum number of containers with labels on one member. */
 export const CONTAINERS_MAX = 2_000
 const HOST_ROUTES_MAX = 10_000
 export const NOTES_MAX = 20
@@ -73,7 +70,7 @@ export const HostContainers = z.object({
     .array(LabeledContainer)
     .max(CONTAINERS_MAX)
     .refine(all => routeCount(all) <= HOST_ROUTES_MAX),
-  /** The ready servers at the host's address that do not fit into its tags. */
+  /** The ready servers for which the host's tags have no room. They listen at the host's address. */
   unannounced: z
     .array(z.object({ pool: word, port, weight: z.int().min(0).max(256) }))
     .max(CONTAINERS_MAX),

@@ -6,7 +6,10 @@ import type { Admission } from './admission.ts'
 import type { LabeledContainer, LabeledPort } from './labeled-container.ts'
 import type { AdmissionRefusal, ContainerReason } from './sentences.ts'
 
-/** Some routes that a container asks for, and whether the balancer sends these requests to it. */
+/**
+ * One status row of a container: a group of its routes, and whether the balancer sends their requests to
+ * the container.
+ */
 export interface LabeledServerStatus {
   readonly container: ReportContainer
   /** For example `example.org/api`. */
@@ -16,15 +19,15 @@ export interface LabeledServerStatus {
   /** `ip:port`, while the container runs. */
   readonly address?: string | undefined
   /**
-   * Why the container gets no requests. Undefined if it is a server of `pool` or, on a host without a
-   * balancer, if it is announced.
+   * Why the container gets no requests. Undefined if all is well: the container is a server of `pool`.
+   * On a host without a balancer, it is enough that the container is announced.
    */
   readonly reason?: ContainerReason | AdmissionRefusal | undefined
-  /** True if this balancer answers some of `routes` with 503, because no container has them. */
+  /** True if this balancer answers some of `routes` with 503, because no container may serve them. */
   readonly isBlocked?: boolean
   /**
-   * A host name in `routes` that this balancer does not open to labels. It is a second obstacle, in
-   * addition to `reason`.
+   * A host name in `routes` that labels may not claim on this balancer. The container would get no
+   * requests for this name, even if `reason` were fixed.
    */
   readonly unlistedHost?: string | undefined
 }

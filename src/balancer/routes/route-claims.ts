@@ -61,7 +61,10 @@ export class RouteClaims implements RouteSource {
     return this.#claims
   }
 
-  /** The last 500 host names that labels have had on this balancer, also if their containers are gone. */
+  /**
+   * The last 500 host names that this balancer has admitted from labels. A name stays in the list when
+   * its containers are gone.
+   */
   get formerHosts(): readonly string[] {
     return this.#formerHosts
   }
@@ -107,7 +110,7 @@ export class RouteClaims implements RouteSource {
     this.#poolChanges.notify()
   }
 
-  /** Reports that `usedPools` has changed. */
+  /** Calls the listener when `usedPools` changes. */
   onUsedPools(listener: () => void): () => void {
     return this.#poolChanges.add(listener)
   }

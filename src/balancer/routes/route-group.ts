@@ -4,7 +4,10 @@ import * as z from 'zod'
 /** The name prefix of the pools that are created from container labels. */
 export const LABEL_POOL_PREFIX = 'site_'
 
-/** The limit of routes from one member, and also of the routes that a balancer accepts in total. */
+/**
+ * The maximum number of routes from one member. It is also the most that a balancer accepts from all
+ * members together.
+ */
 export const ROUTES_MAX = 500
 /** The limit of paths in one route's `except`. */
 export const EXCEPTIONS_MAX = 10
@@ -23,7 +26,10 @@ const Route = z.object({
 })
 export type Route = Readonly<z.output<typeof Route>>
 
-/** Requests that the containers of one pool ask for. Agents send this to balancers, which also save it. */
+/**
+ * The routes that the containers of one pool ask for. Agents send these groups to the balancers, and the
+ * balancers save them.
+ */
 export const RouteGroup = z.object({
   /** The name of the pool's oldest container. */
   container: word,

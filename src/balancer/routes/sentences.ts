@@ -30,7 +30,10 @@ export type ContainerReason =
       readonly isAnswering?: boolean | undefined
     }
   | { readonly code: 'container-port-silent'; readonly port: number; readonly problem: string }
-  /** The labels name the published `port` on the host, instead of `innerPort` in the container. */
+  /**
+   * The labels name the wrong port: `port`, which is published on the host. They must name `innerPort`,
+   * the port in the container.
+   */
   | { readonly code: 'container-port-outer'; readonly port: number; readonly innerPort: number }
   /**
    * Only the balancer on the container's own host can reach the port. `ip` is set if the port is

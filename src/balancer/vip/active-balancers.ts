@@ -99,8 +99,9 @@ export class ActiveBalancers {
   }
 
   /**
-   * Returns the claims to believe. In a confirmed conflict, these are all confirmed claims. Otherwise it
-   * is only the newest claim, because the older claims are outdated.
+   * Returns the claims to believe. Normally that is only the newest claim, because older claims are
+   * outdated. If several balancers still repeat their claims after `CONFIRM_MS`, there is a real
+   * conflict, and all these claims are returned.
    */
   #believed(claims: readonly Claim[], nowMs: number): Claim[] {
     const key = JSON.stringify(claims.map(({ node }) => node).sort())
@@ -113,9 +114,9 @@ export class ActiveBalancers {
   }
 
   /**
-   * Returns true if a reported conflict is newer than the stored conflict. If both name the same
-   * balancers, it must be over 5 s newer. The reason: network delay makes each reported time look a
-   * little later. Balancers that copied these times from each other would never forget a conflict.
+   * True if a reported conflict is newer than the stored conflict. If both name the same balancers, the
+   * reported one must be over 5 s newer. Network delay makes each reported time look a little later. So
+   * without this margin, balancers would renew a conflict from each other's reports for ever.
    */
   #isNews(active: readonly string[], atMs: number): boolean {
     if (this.#conflict === undefined) return true

@@ -58,7 +58,7 @@ export const memory = z.object({
    * while no agent runs.
    */
   taking: z.object({ from: z.string(), offer: offerSchema }).optional(),
-  /** This field is set while this balancer is active. */
+  /** Details of how this balancer became active. Undefined while it is not active. */
   active: z
     .object({
       cause: z.enum(MOVE_CAUSES),
@@ -90,8 +90,8 @@ interface Taking {
 
 const NEW: Memory = { isVerified: false, isListening: true, isDraining: false }
 /**
- * The longest time that a move waits for the stick tables to reach the successor. It must be shorter
- * than the life of an offer. Otherwise stopping a balancer would break all its connections.
+ * The longest time that a move waits for the stick tables to reach the successor. The wait must end
+ * before the offer expires. Otherwise a balancer that stops would break all its connections.
  */
 const LEARNING_MS_MAX = 3_000
 /**
@@ -99,7 +99,9 @@ const LEARNING_MS_MAX = 3_000
  * before the successor sees the address on its interface.
  */
 const TAKING_LINGER_MS = 1_000
-/** A balancer can lose the address this long before its successor's report says that it is active. */
+/**
+ * The longest expected delay from the loss of the address until the successor reports that it is active.
+ */
 const SUCCESSOR_REPORT_MS_MAX = 3_000
 /** The time that a successor gets to raise its priority. VRRP's own takeover time is added to it. */
 const SUCCESSOR_PRIORITY_MS = 1_000
@@ -109,8 +111,8 @@ const SUCCESSOR_PRIORITY_MS = 1_000
  */
 const DRAIN_MS_MIN = 1_000
 /**
- * A balancer keeps counting its connections this long after it has lost the address. Some routers still
- * have it in their ARP cache, and send it new connections.
+ * A balancer keeps counting its connections this long after it has lost the address. Routers with an
+ * outdated ARP cache can still send new connections to this balancer.
  */
 const COUNT_MS = 60_000
 /**
@@ -121,8 +123,9 @@ const TURN_MS = 1_500
 /** Two balancers were in conflict if both were active for this time. */
 const OVERLAP_MS_MIN = 1_000
 /**
- * The time that a balancer needs to notice, by its health, that it is cut off from the network. A backup
- * that is cut off hears no VRRP, so it also takes the address.
+ * The time until a balancer's health shows that it is cut off from the network. A backup that is cut off
+ * hears no VRRP, and becomes active by mistake. So for this time, a balancer that has taken over without
+ * a planned move gives way if the former active balancer returns.
  */
 const CUT_NOTICED_MS = 10_000
 
@@ -164,8 +167,10 @@ export class Election {
   }
 
   /**
-   * True while a stopping balancer should still wait for its handover: time is left, and either a move
-   * is in progress, or this balancer is active and a possible successor exists.
+   * True while a stopping balancer should still wait for its handover. Until its time is up, it waits in
+   * two cases:
+   * - A move is in progress.
+   * - The balancer is active, and has a possible successor.
    */
   isHandingOver(nowMs: number): boolean {
     // On a busy host, reports come late. So a balancer counts while the ring says that it lives.
@@ -176,7 +181,10 @@ export class Election {
     return this.#handover.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
   }
 
-  /** True while this balancer has given up the address, but still has connections whose packets its successor may forward. */
+  /**
+   * True while this balancer drains its connections after it has given up the address. False once no
+   * balancer has been active for `SUCCESSOR_REPORT_MS_MAX`, because then nobody forwards their packets.
+   */
   isFinishing(nowMs: number): boolean {
     return this.memory.isDraining && this.active.vacantMs(nowMs) < SUCCESSOR_REPORT_MS_MAX
   }
@@ -192,7 +200,10 @@ export class Election {
     return (request.to ?? to) === to ? { to } : { code: 'move-running', ip, from: view.self.node, to }
   }
 
-  /** Begins an operator's move. The move has taken place, or failed, when `offer` is undefined again. */
+  /**
+   * Begins a move that an operator has requested. When the move succeeds or fails, `offer` becomes
+   * undefined again.
+   */
   beginMove(request: MoveRequest, nowMs: number): MoveTarget | MoveRefusal {
     const target = this.checkMove(request)
     if ('code' in target || this.offer !== undefined || this.#last === undefined) return target
@@ -359,8 +370,10 @@ export class Election {
   }
 
   /**
-   * Ends the role `listening` when this balancer hears the active balancer by VRRP, when the address is
-   * vacant, or in a planned move. Also detects that VRRP packets do not arrive.
+   * Detects that VRRP packets do not arrive. Also ends the role `listening` in any of these cases:
+   * - This balancer hears the active balancer by VRRP.
+   * - The address is vacant.
+   * - This balancer may take the address in a planned move.
    */
   #listen(view: ElectionView, active: Other | undefined, nowMs: number): void {
     const { memory } = this
@@ -380,8 +393,8 @@ export class Election {
   }
 
   /**
-   * True if this balancer may raise its priority to take an offered address. That is when it has set up
-   * packet forwarding (step 2 at the top of this file), and no longer waits for stick tables.
+   * True if this balancer may raise its priority to take an offered address. It must have set up packet
+   * forwarding (step 2 at the top of this file), and must no longer wait for stick tables.
    */
   #mayTake({ forwarding, learningFrom }: ElectionView): boolean {
     const taking = this.#taking
@@ -464,8 +477,10 @@ export class Election {
 }
 
 /**
- * True if no foreign machine uses the address: another balancer is active for it, or nobody answers the
- * ARP probe. With `failover.hook`, an ARP probe proves nothing, so none is needed.
+ * True if Muster may assume that no foreign machine uses the address. One of these facts is enough:
+ * - Another balancer is active for the address.
+ * - Nobody answers the ARP probe.
+ * - `failover.hook` is set. An ARP probe would then prove nothing.
  */
 function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: ElectionView): boolean {
   if (hasAddress) return false
@@ -475,8 +490,8 @@ function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: Elec
 }
 
 /**
- * Returns true if a balancer can drain its connections after a move. It needs the address on `lo`, or
- * the move ends the connections. It also needs `ss` to count them.
+ * True if a balancer can drain its connections after a move. The balancer needs the address on `lo`,
+ * because otherwise the move ends the connections. It also needs the program `ss` to count them.
  */
 function canDrain({ obstacle }: Standing): boolean {
   return obstacle !== 'arp-settings' && obstacle !== 'no-ss'

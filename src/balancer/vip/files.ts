@@ -34,7 +34,10 @@ export interface KeepalivedSettings {
   readonly instances: readonly VrrpInstance[]
 }
 
-/** Returns the name of an address's instance, its priority file and its nft table. */
+/**
+ * Returns the name that an address's VRRP instance, priority file and nft table all share, such as
+ * `muster_10_0_0_50`.
+ */
 export function nameOf(ip: string): string {
   return `muster_${ip.replaceAll(/[.:]/g, '_')}`
 }
@@ -48,15 +51,16 @@ export function priorityText(priority: number): string {
 }
 
 /**
- * Returns keepalived's configuration.
- * - `script_user` is first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
- * - Without `router_id`, keepalived looks up the host's name, and waits for a silent name server. VRRP does not use it.
- * - The check script covers times when no agent runs. It fails twice in a row only if nobody restarts
- *   HAProxy.
- * - No real-time scheduling. At a reload, keepalived 2.2.7 lowers its limit for that, and cannot raise it again
- *   without CAP_SYS_RESOURCE. The kernel then kills it.
- * - Without `vrrp_lower_prio_no_advert`, each packet that the master refuses delays its next advertisement. A new
- *   balancer that is not its peer yet would silence it.
+ * Returns keepalived's configuration. The reasons for its settings:
+ * - `script_user` comes first. Otherwise keepalived 2.2.7 drops the FIFO and the script at a reload.
+ * - `router_id` is set, although VRRP does not use it. Otherwise keepalived looks up the host's name,
+ *   and waits if the name server is silent.
+ * - The check script notices a dead HAProxy while no agent runs. It fails twice in a row only if nobody
+ *   restarts HAProxy.
+ * - Real-time scheduling is off. At a reload, keepalived 2.2.7 lowers its real-time limit, and cannot
+ *   raise it again without CAP_SYS_RESOURCE. The kernel then kills keepalived.
+ * - `vrrp_lower_prio_no_advert` is on. Otherwise each refused packet delays the master's next
+ *   advertisement. So a new balancer would silence the master until it is one of the master's peers.
  * - `vrrp_garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
@@ -91,11 +95,11 @@ vrrp_script haproxy {
 
 /**
  * Returns the `vrrp_instance` block for one address.
- * - VRRP packets must name an address, the same on all balancers. They name a placeholder on `lo`, so
- *   that an instance can listen without holding the real address.
+ * - VRRP packets must name the same address on all balancers. Muster uses a placeholder on `lo` for
+ *   this, so that an instance can listen without holding the real address.
  * - Without a peer, keepalived would use multicast. So a single balancer has the shared address as its
  *   peer, and sends to itself.
- * - Without `unicast_ttl`, IPv6 packets have a hop limit of 64.
+ * - `unicast_ttl` is set, because otherwise IPv6 packets have a hop limit of only 64.
  */
 function instanceText(
   instance: VrrpInstance,
@@ -143,7 +147,7 @@ export function hostPrefixOf(ip: string): string {
   return `${ip}/${isIpv6(ip) ? 128 : 32}`
 }
 
-/** Returns the family and the name of an address's table. */
+/** Returns the family and the name of an address's nft table, such as `ip muster_10_0_0_50`. */
 export function tableOf(ip: string): string {
   return `${isIpv6(ip) ? 'ip6' : 'ip'} ${nameOf(ip)}`
 }
@@ -154,12 +158,15 @@ export function noTableText(ip: string): string {
 }
 
 /**
- * Returns nft's commands that forward packets of unknown connections to the former active balancer. GitHub's GLB calls
- * this a second chance. That balancer answers the client directly.
- * - A packet is unknown if it finds no socket, or only the listening one. `socket transparent` finds half-open connections.
- * - A connection with a SYN cookie, or with NAT, has no socket. So the set `opened` has those that began here.
- * - `dup` and `drop` send a packet on without routing, so the host need not be a router.
- * - While an address moves back, two balancers forward packets to each other. `dup` lowers the TTL, but never checks it.
+ * Returns nft's commands that forward packets of unknown connections to the former active balancer. That
+ * balancer answers the client directly. GitHub's load balancer GLB calls this a "second chance".
+ * - A connection is unknown if this host has no socket for it, or only the listening socket. `socket
+ *   transparent` finds half-open connections.
+ * - A connection with a SYN cookie, or with NAT, has no socket either. So the set `opened` remembers the
+ *   connections that began here.
+ * - `dup` and `drop` forward a packet without routing, so the host need not be a router.
+ * - While an address moves back, two balancers forward packets to each other. The table checks the TTL
+ *   to end such a loop, because `dup` only lowers the TTL.
  * - Both balancers receive the ICMP error "packet too big", because either may have sent that packet.
  */
 export function tableText(ip: string, via: VipPlace): string {

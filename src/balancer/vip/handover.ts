@@ -42,7 +42,10 @@ export class Handover {
     this.#failedOffers = 0
   }
 
-  /** Starts the time limits of a stop. Call it in each pass, also on a backup, which can still become active. */
+  /**
+   * Starts the time limits for the handover when this balancer begins to stop. Call it in each pass.
+   * Call it on a backup, too, because a backup can still become active.
+   */
   followStop({ isLeaving, isHurried }: ElectionView, nowMs: number): void {
     if (!isLeaving) this.#leaving = undefined
     else this.#leaving ??= { sinceMs: nowMs, urgentAtMs: nowMs + GOOD_SUCCESSOR_MS }
@@ -78,7 +81,7 @@ export class Handover {
 
 /**
  * Returns the reason why the active balancer should hand the address over, or undefined if there is
- * none. That a backup is healthier is not enough.
+ * none. A healthier backup alone is no reason.
  */
 function causeToLeave(view: ElectionView, isChosen: boolean): MoveCause | undefined {
   const { health } = view.self

@@ -1,12 +1,13 @@
 /** Turns the facts about this balancer into its health. Pure. */
 
 /**
- * The health of a balancer, the best first.
+ * The health of a balancer, the best first. Any balancer can be active, unless it is `down`.
  * - `alone`: it sees no other member of the ring.
  * - `some-pools-empty`, `all-pools-empty`: another balancer has live servers in more pools.
  * - `unresponsive`: HAProxy runs, but does not answer its agent.
- * - `drained`, `leaving`: an operator has drained it, or stops it.
- * - `down`: HAProxy does not run. Only such a balancer is never active.
+ * - `drained`: an operator has drained the balancer.
+ * - `leaving`: an operator is stopping the balancer.
+ * - `down`: HAProxy does not run.
  */
 export const HEALTH = [
   'ready',
@@ -59,8 +60,8 @@ export function compareHealth(a: Health, b: Health): number {
 /** Measures the health with hysteresis, so that one fault causes one move. */
 export class HealthMeter {
   /**
-   * The health after the hold-down time. It ignores drains, stops and a dead HAProxy, which take effect
-   * at once.
+   * The delayed health: it gets worse only when a fault has lasted for `HOLD_DOWN_MS`. Drains, stops and
+   * a dead HAProxy are not stored here, because they take effect at once.
    */
   #condition: Health | undefined
   #worseSinceMs: number | undefined

@@ -20,10 +20,13 @@ export interface HookFailure {
   readonly detail: string
 }
 
-/** The state of one address that the hook must be told, and the progress of the calls that tell it. */
+/** The news for the hook about one address, and the progress of the calls that deliver the news. */
 interface News {
   readonly command: string
-  /** The active balancer. The name is empty if this balancer has given the address up, and no other one has it. */
+  /**
+   * The name of the active balancer. Empty if this balancer has given the address up, and no other
+   * balancer has taken it.
+   */
   readonly active: string
   /** The time of the next call. It is undefined if none is needed. */
   dueMs: number | undefined
@@ -40,14 +43,15 @@ interface Call {
 
 const RETRY = { minMs: 1_000, maxMs: 30_000 }
 /**
- * The interval at which the active balancer repeats its call of the hook. The call of a former active
- * balancer may have reached the provider later. Or another balancer may have been active during a
- * network partition that this balancer never noticed (keepalived#100).
+ * The active balancer repeats its call of the hook at this interval, because another balancer may have
+ * undone the call:
+ * - A late call of the former active balancer may have reached the hosting provider.
+ * - Another balancer may have been active during an unnoticed network partition (keepalived#100).
  */
 const REPEAT_MS = 10_000
 /**
- * The polling interval for a lost address or a changed setting. Only a new active balancer triggers the
- * hook without this delay.
+ * The interval of the checks for a lost address or a changed setting. A new active balancer needs no
+ * such check: `onMove` reports it at once.
  */
 const LOOK_MS = 500
 

@@ -100,8 +100,8 @@ export class LocalBalancer {
   }
 
   /**
-   * Returns the claim to gossip now, if one is due. Two active balancers that cannot reach each other
-   * get no reports from each other. But gossip still arrives, through the other members.
+   * Returns the claim to gossip now, if one is due. The claim lets two active balancers notice each
+   * other when their reports do not get through. Gossip still arrives, because other members pass it on.
    */
   nextGossipClaim(nowMs: number): GossipClaim | undefined {
     const to = this.others.silent(nowMs).slice(0, OTHERS_MAX)

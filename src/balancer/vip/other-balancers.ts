@@ -8,7 +8,7 @@ import type { ElectionView } from './view.ts'
  */
 export type BalancerMembers = ReadonlyMap<string, 'alive' | 'failed' | 'left'>
 
-/** A balancer is reported to operators when it has not answered for this time. */
+/** Operators get an alert about a balancer that has not answered for this time. */
 export const SILENT_AFTER_MS = 10_000
 const FRESH_MS = 1_000
 /**

@@ -30,8 +30,8 @@ export type Offer = z.output<typeof offer>
 const addressReport = z.object({
   ip,
   /**
-   * The balancer's own IP address on the interface of `ip`. Without it, the balancer takes no part in
-   * VRRP.
+   * The balancer's own IP address on the interface for the shared address. Undefined if the balancer
+   * takes no part in VRRP.
    */
   source: ip.optional(),
   /**
@@ -55,7 +55,10 @@ const addressReport = z.object({
   /** How long the balancer has been active, and why. */
   active: z.object({ forMs: number, cause }).optional(),
   offer: offer.optional(),
-  /** The balancer to which this one forwards the packets of unknown connections. */
+  /**
+   * The sender forwards packets of connections that it does not know. They go to this balancer,
+   * which had the address before, or is handing it over now.
+   */
   forwardsTo: name.optional(),
   /** The last conflict: which balancers were active at the same time, and how long ago. */
   conflict: z.object({ active: z.array(name).max(OTHERS_MAX + 1), agoMs: number }).optional(),

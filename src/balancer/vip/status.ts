@@ -79,7 +79,10 @@ export interface Move {
 
 /** Something that is wrong with a shared address. Times are in ms. */
 export type AddressProblem =
-  /** Several balancers are active. If `agoMs` is not 0, that has been over for this time, at most 10 minutes. */
+  /**
+   * Several balancers are active, or were active in the last 10 minutes. `agoMs` is the time since the
+   * conflict ended, or 0 while it lasts.
+   */
   | {
       readonly code: 'vip-two-active'
       readonly ip: string
@@ -95,13 +98,16 @@ export type AddressProblem =
       readonly active: string
     }
   /**
-   * A machine answers ARP for the address, but no balancer claims it. If `mac` is undefined, another
-   * program has added the address on this host.
+   * The address is already in use, but not by a balancer. `mac` is the machine that answers ARP for the
+   * address. It is undefined if another program has added the address on this host.
    */
   | { readonly code: 'vip-taken'; readonly ip: string; readonly mac: string | undefined }
   /** Somebody else has put the address on an interface of this backup, in the last 10 minutes. Muster has removed it. */
   | { readonly code: 'vip-removed'; readonly ip: string }
-  /** No interface has the address in its subnet, or `failover.interface` is missing, down, or has no address of that family. */
+  /**
+   * Muster finds no interface for the address. Either the address is in no interface's subnet, or
+   * `failover.interface` is unusable: it is missing, is down, or has no address of the same IP version.
+   */
   | { readonly code: 'vip-no-interface'; readonly ip: string; readonly interface: string | undefined }
   /** A required program is not installed. `program` is `keepalived`, or `ip` from iproute2. */
   | { readonly code: 'vip-program-missing'; readonly program: string }
@@ -120,7 +126,10 @@ export type AddressProblem =
       readonly routerId: number
       readonly file: string
     }
-  /** A planned move to or from `balancer` would break connections. Not reported for `hook`. */
+  /**
+   * A planned move to or from `balancer` would break connections. The obstacle `hook` is not reported,
+   * because the operator has chosen it.
+   */
   | { readonly code: 'vip-move-breaks'; readonly balancer: string; readonly obstacle: Obstacle }
   /** A member has the role of a balancer, but does not answer with the balancer key. It shares no address. */
   | { readonly code: 'vip-balancer-silent'; readonly balancer: string; readonly detail: string }
@@ -142,7 +151,10 @@ export interface MoveTarget {
   readonly waitsFor?: string | undefined
 }
 
-/** The reason why an address has not moved. `--yes` overrides `move-breaks`, `move-to-worse`, and the wait of `move-running`. */
+/**
+ * The reason why an address has not moved. With `--yes`, the address moves despite `move-breaks` and
+ * `move-to-worse`, and does not wait for the previous move (`move-running`).
+ */
 export type MoveRefusal =
   | { readonly code: 'move-not-active'; readonly ip: string; readonly active: readonly string[] }
   | { readonly code: 'move-no-target'; readonly ip: string; readonly to: string | undefined }

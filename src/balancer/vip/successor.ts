@@ -62,9 +62,9 @@ export function successorOf(
 }
 
 /**
- * Returns the target of a move, with the balancer whose drain the move must wait for. Packets can be
- * forwarded to only one balancer. So a move to a third balancer waits, but a move back to the former
- * active balancer does not.
+ * Returns the target of a move. `waitsFor` is the former active balancer, if the move must wait until
+ * that balancer has drained. The wait is needed because packets can be forwarded to only one balancer. A
+ * move back to the former active balancer does not wait.
  */
 function afterRunningMove({ node }: Other, { former }: Balancers): MoveTarget {
   return { to: node, waitsFor: node === former ? undefined : former }

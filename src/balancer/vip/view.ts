@@ -47,7 +47,7 @@ export interface ElectionView extends AddressFacts {
   readonly isRemoved: boolean
   /** True if this balancer stops, or the address is removed. */
   readonly isLeaving: boolean
-  /** True if the stop has no more time to wait for a good successor. */
+  /** True if this balancer must stop soon, so it accepts any successor. */
   readonly isHurried: boolean
   /** The balancers from which this balancer's HAProxy is still receiving stick tables. */
   readonly learningFrom: readonly string[]
@@ -61,7 +61,10 @@ export interface WantedVip {
   readonly isArmed: boolean
   /** The IP addresses of the balancers that are keepalived's unicast peers. */
   readonly peers: readonly string[]
-  /** The balancer that gets the packets of unknown connections. */
+  /**
+   * This host forwards packets of connections that it does not know. They go to this balancer,
+   * which had the address before, or is handing it over now.
+   */
   readonly forwardTo: Other | undefined
   readonly needsCount: boolean
   /** The change of the active balancer that this pass has found. */

@@ -73,7 +73,7 @@ export function lzwDecompress(bytes: Uint8Array, bytesMax: number): Uint8Array {
   const lengths = new Uint16Array(CODES)
   let newCode = END_CODE
   let width = WIDTH_MIN
-  /** Number of bytes that the previous code decoded to. 0 at the start, or if the table is full. */
+  /** The length of the previous code's output, in bytes. 0 at the start, or if the table is full. */
   let previousLength = 0
   let position = 0
   let bits = 0

@@ -4,8 +4,8 @@ import { asBuffer, textFromBytes } from './text.ts'
 import { type Decoded, Float64, Raw } from './values.ts'
 
 /**
- * Maximum number of values in a message: enough for the state of a cluster with 50,000
- * members. The maximum limits the memory: an empty map of one byte takes 200 bytes of memory.
+ * Maximum number of values in a message. It is enough for the state of a cluster with 50,000 members.
+ * The limit protects the memory: an empty map is one byte in a message, but 200 bytes when decoded.
  */
 const VALUES_MAX = 1 << 18
 

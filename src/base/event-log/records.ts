@@ -202,7 +202,7 @@ export interface AddressEntry {
   readonly why: RecordedReason
 }
 
-/** A record before the event log has given it an index and a time. */
+/** A record that has no index and no time yet. The event log adds both. */
 export type EventLogEntry =
   | StatusEntry
   | ScaleEntry

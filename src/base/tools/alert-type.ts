@@ -67,7 +67,8 @@ export interface AlertType<Fields> {
   /** The label in the balancer's box on the dashboard. Only for an alert about the balancer itself. */
   readonly balancerNote?: string
   /**
-   * True if the alert shows only a symptom, not its cause. Most symptoms also appear in a normal start.
+   * True if the alert shows only a symptom, such as an empty pool, and does not name the cause. Most
+   * such alerts also appear briefly during a normal start.
    */
   readonly isSymptom?: true
 }

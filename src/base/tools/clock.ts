@@ -14,7 +14,9 @@ export interface Clock {
   nowMs(): number
   /** Milliseconds since 1970. Can jump forwards and backwards. */
   wallMs(): number
-  /** Calls `fn` once, after at least `delayMs`. `systemClock` waits at most 24 days. */
+  /**
+   * Calls `fn` once, after at least `delayMs`. `systemClock` shortens longer delays to about 24 days.
+   */
   after(delayMs: number, fn: () => void): Timer
 }
 

@@ -1,7 +1,7 @@
 /**
- * An error with a cause outside the program: wrong input, the network or the system. The
- * message says what failed, what still works and what to do. The comment of a subclass says
- * what was already done before the error.
+ * An error with a cause outside the program: wrong input, the network or the system. The message says
+ * what failed, what still works and what to do. Each subclass documents how much of the work was
+ * already done.
  */
 export abstract class MusterError extends Error {
   abstract readonly code: string

@@ -33,9 +33,8 @@ export const duration = z
   })
 
 /**
- * An IP address with or without a port, or `:port` for all interfaces. `localhost` means
- * 127.0.0.1.
- * @param defaultPort used if the text has no port; 0 if another setting has the port
+ * An IP address with or without a port, or `:port` for all interfaces. `localhost` means 127.0.0.1.
+ * @param defaultPort the port for an address without one. Pass 0 if the port comes from another setting
  */
 export const address = (defaultPort: number) =>
   z.string('takes an address such as 10.0.0.1:7946').transform((written, context) => {

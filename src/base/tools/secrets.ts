@@ -41,7 +41,8 @@ const MAY_HAVE_SECRET = new RegExp(
 
 /**
  * Replaces the secrets in a text by `***`.
- * @param before an earlier version of the text. A secret that is not in it becomes `***new***`
+ * @param before an earlier version of the text. A secret that has changed since then becomes
+ * `***new***`
  */
 export function hideSecrets(text: string, before = text): string {
   if (!MAY_HAVE_SECRET.test(text)) return text
@@ -83,7 +84,7 @@ export function isSecretSetting(path: string): boolean {
   return SECRET_SETTING.test(path)
 }
 
-/** Replaces the secrets in the old and the new value of a setting. Undefined values stay. */
+/** Hides the secrets in the old and the new value of a setting. An undefined value stays undefined. */
 export function hideSetting<
   T extends { readonly path: string; readonly from?: unknown; readonly to?: unknown },
 >(change: T): T {

@@ -1,6 +1,6 @@
 /**
- * Turns codes into sentences for people. No code ever reads a sentence, so the sentences can change at
- * any time.
+ * Turns message codes into sentences for people. Programs never parse these sentences, so the wording
+ * can change at any time.
  */
 import { quoteLine } from './format.ts'
 import { ifKnown } from './sentences.ts'
@@ -19,8 +19,8 @@ type Sentence = string | ((message: never) => string)
 type Table = Readonly<Record<string, Sentence | { readonly sentence: Sentence }>>
 
 /**
- * The maximum number of messages that are chained by their field `also`. Another agent could send a
- * chain of any length.
+ * The most messages of one chain that are shown. A message can contain the next message in its field
+ * `also`, and another agent could send a chain of any length.
  */
 const CHAIN_LENGTH_MAX = 4
 

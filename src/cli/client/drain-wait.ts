@@ -58,7 +58,7 @@ export function drainExitCode({ done, takenBack }: DrainReport): number {
   return done ? EXIT.ok : EXIT.timedOut
 }
 
-/** Returns the message that the drain stays in force, although the command ends. */
+/** Returns a message for the end of the command: the drain stays in force on the balancers. */
 export function drainRemainsText({ server, balancers }: DrainReport): string {
   const names = balancers.filter(({ confirmed }) => confirmed).map(({ name }) => name)
   const list = names.length === 0 ? '' : ` (${joinNames(names)})`

@@ -27,7 +27,7 @@ export class LogFollower {
   readonly #following = new Map<string | undefined, Promise<void>>()
   readonly #silentNodes = new Set<string>()
 
-  /** @param sinceMs the time of the first line to read from a host that has not answered before */
+  /** @param sinceMs the time from which a host's log is read, until that host has first answered */
   constructor(printer: LogPrinter, sinceMs: number, signal: AbortSignal) {
     this.#printer = printer
     this.#sinceMs = sinceMs

@@ -24,10 +24,11 @@ const POLL_MS = 250
 const PRINT_MS = 2_000
 
 /**
- * Prints the progress of address moves until the former active balancers have no connections, the time
- * is up, or `signal` is aborted.
- * @param asked which balancer of each move is polled. `from`, the former active balancer, is the first
- * to know its connections. `to`, the new active balancer, decides whether the next move may begin
+ * Prints the progress of address moves. Ends when the former active balancers have no connections, the
+ * time is up, or `signal` is aborted.
+ * @param asked which balancer of each move is polled:
+ * - `from`: the former active balancer. It is the first to know how many connections it has left.
+ * - `to`: the new active balancer. It decides whether the next move may begin.
  * @returns the last progress of each move
  */
 export async function waitForMoves(

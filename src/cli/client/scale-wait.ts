@@ -22,8 +22,8 @@ export interface ScaleGoal {
 
 const POLL_MS = 500
 /**
- * The wait ends as `blocked` when no host has had capacity for this long. A shorter lack of capacity is
- * normal while a replica stops.
+ * If no host can start a replica for this long, the wait ends as `blocked`. A shorter time without
+ * capacity is normal while a replica stops.
  */
 const BLOCKED_MS = 3_000
 

@@ -35,7 +35,8 @@ export const command = agentCommand(
 
 /**
  * Makes the commands `agent` and `up`.
- * @param localFile is read instead of /etc/muster/muster.yaml, if it exists
+ * @param localFile a configuration file. If it exists, the agent reads it instead of
+ * /etc/muster/muster.yaml
  */
 export function agentCommand(example: string, localFile?: string): CommandSpec {
   // Files and directories are in one list, because a later one beats an earlier one.
@@ -210,9 +211,10 @@ async function reload(agent: Agent, readConfig: () => AgentConfig, log: ProcessL
 }
 
 /**
- * Logs bugs: errors that nothing else has caught. After a rejected promise, the agent
- * continues. After an exception, it ends, but services and HAProxy keep running. The service
- * manager then starts a new agent.
+ * Logs uncaught errors, which are bugs.
+ * - After a rejected promise, the agent continues.
+ * - After an exception, the agent ends, and the service manager starts a new one. Services and HAProxy
+ *   keep running.
  */
 function handleUncaughtErrors(agent: () => Agent, log: ProcessLog, syslog: Syslog | undefined): void {
   const stackOf = (thrown: unknown) => (thrown instanceof Error ? thrown.stack : String(thrown))

@@ -4,8 +4,8 @@ import { printable } from '../output/table.ts'
 import { alertsIn } from './doctor.ts'
 
 /**
- * Warns that users are affected if a pool of the service has no server left after a failed restart.
- * @param failed the host and the service whose restart has failed
+ * Prints a warning if a failed restart has left one of `pools` without servers, so that users are
+ * affected. `node` and `service` say which restart has failed.
  */
 export async function warnIfPoolIsEmpty(
   socket: string,

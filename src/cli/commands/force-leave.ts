@@ -28,8 +28,8 @@ export const serfCommand: SerfCommand = async (args, console) => {
 }
 
 /**
- * Gives a failed member the status `left`, or removes it with `--prune`. The request is sent for a
- * member in any status, because other agents may know a newer status than the local agent.
+ * Gives a failed member the status `left`, or removes it with `--prune`. Sends the request even if the
+ * local agent does not see the member as failed, because other agents may know a newer status.
  */
 async function runForceLeave(options: ForceLeaveOptions, node: string): Promise<void> {
   const pruned = options.prune === true

@@ -37,7 +37,7 @@ export interface HistoryOptions extends ApiOptions {
   readonly number?: string
 }
 
-/** The default of `-n` without `--since`. With `--since`, the default is the maximum. */
+/** The default of `-n`. With `--since`, the default is `RECORDS_MAX` instead. */
 const RECORDS_DEFAULT = 50
 const RECORDS_MAX = 10_000
 const PAGE_RECORDS = 1000

@@ -115,9 +115,9 @@ export async function runImport(paths: readonly string[], options: ImportOptions
 }
 
 /**
- * Makes a relative path absolute without resolving symlinks in the working directory, because a deploy
- * points a link such as `current` elsewhere. A path with `..` stays as it is, because `..` starts from
- * the link's target.
+ * Makes a relative path absolute, and keeps the symlinks in the working directory's path. A later
+ * deploy may point such a link, for example `current`, elsewhere. A path with `..` is returned
+ * unchanged, because the kernel resolves `..` from the link's target.
  */
 function withShellLinks(path: string): string {
   const directory = shellDirectory()
@@ -142,7 +142,10 @@ function withoutPool(
   })
 }
 
-/** Prints all differences. @throws ImportError if they forbid the import */
+/**
+ * Prints how the new configuration differs from the imported files.
+ * @throws ImportError if a difference prevents the import
+ */
 function account(differences: readonly ImportDifference[], { acceptDifferences }: ImportOptions): void {
   if (differences.length > 0) printMessage(printableLines(differencesText(differences)))
   const obstacle = obstacleIn(differences, acceptDifferences === true)

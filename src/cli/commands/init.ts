@@ -200,9 +200,9 @@ async function reportActive(): Promise<boolean> {
 }
 
 /**
- * Waits for the replicas of `web`, and prints their state. It is no failure if other hosts run all
- * replicas, or if this host runs a replica but cannot reach the desired number alone.
- * @returns false after a failure
+ * Waits for the replicas of `web`, and prints their state.
+ * @returns true if the desired number of replicas is serving, even if all run on other hosts. Also true
+ * if there are too few, but this host runs a ready replica
  */
 async function reportReplicas(): Promise<boolean> {
   const socket = socketOf({})

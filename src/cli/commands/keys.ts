@@ -90,7 +90,9 @@ export const serfCommand: SerfCommand = async (args, console) => {
   })
 }
 
-/** How often each step of a key rotation is tried. A member's answer is one packet, and can be lost. */
+/**
+ * The most attempts for each step of a key rotation. A member answers in one packet, which can be lost.
+ */
 const STEP_TRIES = 3
 
 type Operation = keyof typeof RESULT_TEXTS

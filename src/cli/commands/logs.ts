@@ -49,7 +49,10 @@ export interface LogsOptions extends ApiOptions {
   readonly grep?: string
 }
 
-/** The default of `-n` on a terminal and with `--follow`, but not with `--since`. */
+/**
+ * The default of `-n` on a terminal or with `--follow`. Otherwise, and always with `--since`, all lines
+ * are printed.
+ */
 const LINES_DEFAULT = 100
 const LINES_MAX = 10_000
 const SEARCH_LENGTH_MAX = 500
@@ -168,7 +171,7 @@ async function throwIfAllFailed(
   throw new NotFoundError(`${failure.message}. It is on ${joinNames(names)}; add --everywhere`)
 }
 
-/** Names the members that were not asked, because they have failed or left. */
+/** Prints the names of the members whose logs are missing, because they have failed or left. */
 async function reportAbsentHosts(socket: string): Promise<void> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const absent = members.filter(({ status }) => status !== 'alive')

@@ -9,9 +9,10 @@ import { printable } from '../output/table.ts'
 
 /**
  * Runs a service's `release` command, and prints its output. If it fails, sets the exit status.
- * @param interrupt aborted by Ctrl-C, which stops the command
- * @param from which configuration has the command: the one in force, or the files that `muster apply`
- * would load
+ * @param interrupt Ctrl-C aborts this signal, and that stops the command
+ * @param from the source of the command:
+ * - `in-force`: the configuration that the agent uses now.
+ * - `files`: the files that `muster apply` would load.
  * @returns true if the service may be replaced
  * @throws the API's error if the command does not start
  */

@@ -42,7 +42,7 @@ export interface RestartOptions extends ApiOptions {
   readonly stop?: boolean
   readonly atOnce?: string
   readonly watchFor?: string
-  /** Default: only with `--everywhere`. */
+  /** Whether to run the service's `release` command first. By default, only `--everywhere` runs it. */
   readonly release?: boolean
   readonly wait: boolean
 }
@@ -100,9 +100,9 @@ function watchMsOf({ watchFor }: RestartOptions): number | undefined {
 }
 
 /**
- * Waits for each service. The exit status is 1 if one does not get ready.
- * @param host default: this one
- * @returns true if all are ready
+ * Waits until each service is ready, and prints the outcome. If a service fails, the exit status is 1.
+ * @param host the host that runs the services. Default: this host
+ * @returns true if all services are ready
  */
 export async function waitAndReport(
   options: ApiOptions,

@@ -55,8 +55,8 @@ function writersOf(path: string): (string | undefined)[] {
 }
 
 /**
- * Reads a text file. If another user can change the path, root reads it with that user's rights, because
- * the file could be a symlink to root's secrets.
+ * Reads a text file. Another user may be able to replace the file with a symlink to root's secrets. In
+ * that case, root reads the file with the rights of that user.
  */
 function readText(path: string): string {
   const isForeign = isRoot() && realpathSync(path) !== '/dev/null' && foreignEntriesOf(path).length > 0

@@ -13,9 +13,9 @@ export interface ProcessLog extends Log {
   /** Sets the level of this log and all its children. */
   setLevel(level: Level): void
   /**
-   * Calls the listener for each printed line of the agent's own log, but not for the copied output of
-   * services. There is only one listener at a time. The first listener also gets the first lines that
-   * were logged before it was set.
+   * Calls the listener for each line that the agent logs and prints. Output of services is left out.
+   * There is only one listener at a time. The first listener also gets the earliest lines, which were
+   * logged before it was set.
    * @returns a function that removes the listener
    */
   readonly onOwnLine: (listener: (line: Required<LogLine>) => void) => () => void

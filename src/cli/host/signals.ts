@@ -3,15 +3,14 @@ import { isMainOfContainer, type Log } from '../../base/tools/index.ts'
 import { isRestartOfUnit } from './systemd.ts'
 
 /**
- * Handles the signals of the process, from before the start of the agent until its end:
+ * Handles the signals of the process, also while the agent is still starting:
  * - SIGTERM and SIGINT make the agent drain, leave and stop. A second signal stops it at once.
- * - SIGTERM for `systemctl restart` is a handover, after which the next agent restarts the services
- *   one by one. Otherwise, a restart of the only balancer would interrupt the site.
  * - SIGUSR2 starts a handover: only the agent ends. Services and HAProxy keep running.
- * - SIGHUP reloads the configuration. If the agent is still starting, the reload follows the
- *   start.
+ * - SIGTERM from `systemctl restart` starts a handover, too, so that a restart of the only balancer
+ *   does not interrupt the site. The next agent then restarts the services one by one.
+ * - SIGHUP reloads the configuration. If the agent is still starting, the reload follows the start.
  *
- * A signal that ends the agent also aborts a start that is not finished.
+ * A signal that ends the agent also aborts an unfinished start.
  */
 export class Signals {
   /** The exit status of the process: 1 if the agent failed to end properly. */

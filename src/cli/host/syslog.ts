@@ -12,8 +12,8 @@ const NOTICE = 5
 const TAG = 'serf'
 
 /**
- * Copies the agent's own log to the host's syslog. The agent's log has no file, so lines are buffered in
- * memory until they are sent.
+ * Copies the agent's own log to the host's syslog. Unsent lines wait in memory, because the agent has
+ * no log file from which to read them later.
  */
 export class Syslog {
   /** Called only for the first failure. */

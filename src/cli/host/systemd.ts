@@ -5,8 +5,8 @@ import { promisify } from 'node:util'
 const TIMEOUT_MS = 1_000
 
 /**
- * Tells whether systemd stops this process only to start it again, as `systemctl restart` does.
- * False without systemd, or if it does not answer.
+ * True if systemd is restarting this process, as after `systemctl restart`. False if the host has no
+ * systemd, or if systemd does not answer.
  */
 export async function isRestartOfUnit(): Promise<boolean> {
   const unit = ownUnit()

@@ -43,8 +43,8 @@ export interface AppFacts {
   readonly program: string
   readonly problem: 'no-directory' | 'no-user' | 'closed-directory' | 'no-program' | undefined
   /**
-   * The two paths of the program, if the user's shell finds it in another place than the service will.
-   * This happens with nvm, for example.
+   * Set if the user's shell and the service find the program at different paths, for example with nvm.
+   * `own` is the path that the shell finds.
    */
   readonly paths?: { readonly own: string; readonly service: string }
 }

@@ -24,10 +24,10 @@ type ModelProblem = { readonly balancer: string } & (
 const BALANCERS_ASKED_MAX = 4
 
 /**
- * Asks the balancers for their settings, in turn, until one answers. Balancers that `--join` names are
- * asked first.
- * @returns the settings, or the first failure if all balancers fail. Undefined if no balancer was asked,
- * for example without a balancer key
+ * Asks one balancer after another for its settings, until one sends them. Starts with the balancers in
+ * `--join`.
+ * @returns the settings, or the first failure if all balancers fail. Undefined if no balancer was
+ * asked, for example because the balancer key is missing
  */
 export async function askForSettings(
   { balancer, balancerKey, ownSettings, join }: InitOptions,

@@ -65,8 +65,9 @@ function optionalLines({ envFile, release }: Setup): string {
 }
 
 /**
- * Returns the line `ip:` for an application that listens only on loopback, if this host is a balancer.
- * Other hosts get no such line, so that the readiness check fails and explains the problem.
+ * Returns the YAML line `ip:` if the application listens only on loopback and this host is a balancer.
+ * Otherwise returns ''. On any other host, no balancer could reach such an application. Without the
+ * line, its readiness check fails and explains the problem.
  */
 function loopbackLine({ balancer }: Setup, run: string): string {
   const { ip = '' } = listenerIn(run.replaceAll(/\$\{?PORT\}?/g, '3000')) ?? {}

@@ -17,7 +17,10 @@ export interface InitPlan {
  */
 export interface Setup extends InitOptions {
   readonly bind: string
-  /** The network interface of `bind`. The agent follows its address. Undefined: `bind` is fixed. */
+  /**
+   * The network interface that has the address `bind`. The agent uses whichever address this interface
+   * has. Undefined: the agent always uses `bind`.
+   */
   readonly interface?: string | undefined
   readonly gossipPort: number
   /** True if the ring has a balancer, or this host becomes one. */

@@ -20,7 +20,7 @@ export interface RingMember {
   readonly isBalancer: boolean
 }
 
-/** memberlist's states from this number on are `dead` and `left`. */
+/** The number of the state `dead` in memberlist. The only higher state is `left`. */
 const DEAD = 2
 
 /** Asks the hosts of `--join` for the members of their ring. Does not join the ring. */

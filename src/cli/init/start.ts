@@ -2,7 +2,7 @@ import { apiRequest } from '../../cluster/api/index.ts'
 import { MusterError, poll } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 
-/** The agent was started, but does not do its work yet. systemd keeps it running. */
+/** The agent was started, but has not become ready in time. systemd keeps it running. */
 export class StartTimeoutError extends MusterError {
   readonly code = 'INIT_START_TIMEOUT'
 }

@@ -3,7 +3,7 @@ import { type Command, Option } from 'commander'
 /** The options and the code of a command. Its name and description are in `program.ts`. */
 export interface CommandSpec {
   readonly options: readonly Option[]
-  /** The values of the first argument that a shell completes. */
+  /** The values that shell completion offers for the first argument. */
   readonly choices?: readonly string[]
   /** Further help, for example about exit statuses. */
   readonly notes?: string

@@ -10,9 +10,13 @@ const FORMATS =
   '12:03:07 (today), 2026-11-21T12:03:07 (or with a zone), yesterday or 10m (ten minutes ago)'
 
 /**
- * Parses a time: `10m`, `-10m` or `10 minutes ago`, `12:03` or `12:03:07.5` (today), `today` or
- * `yesterday` (midnight), or a date in ISO 8601, with or without a time. Without a time zone, the
- * time is local.
+ * Parses a time in one of these forms:
+ * - an age: `10m`, `-10m` or `10 minutes ago`
+ * - a time of today: `12:03` or `12:03:07.5`
+ * - midnight: `today` or `yesterday`
+ * - a date in ISO 8601, with or without a time
+ *
+ * A time without a time zone is local.
  * @returns milliseconds since 1970
  * @throws UsageError if the text is not a time, or the time is in the future
  */

@@ -55,9 +55,9 @@ export function defaultSocket(env: Readonly<Record<string, string | undefined>>)
 }
 
 /**
- * Returns the directory in which to look for the agent's socket. That is `standard`, unless only the
- * fallback directory `own` has a socket. An agent in a container uses `own` if it cannot write to /run.
- * Anybody can create a directory of that name, so it must belong to this user.
+ * Returns the directory in which to look for the agent's socket. Prefers `standard`.
+ * @param own the fallback of an agent that cannot write to /run, as in a container. It is returned if
+ * only this directory has a socket. It must belong to this user, because anybody could have created it
  */
 export function defaultRunDir(standard = '/run/muster', own = OWN_RUN_DIR): string {
   const isOwn = lstatSync(own, { throwIfNoEntry: false })?.uid === process.getuid?.()

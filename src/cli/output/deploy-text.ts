@@ -11,7 +11,10 @@ import { skipsRelease } from '../../replicas/deploy/client.ts'
 import { joinNames } from './drain-text.ts'
 import { printable, printableLine } from './table.ts'
 
-/** @param name the service, or its host if the command is about other hosts */
+/**
+ * Says how the restart of a service has ended.
+ * @param name the text's first word: the service's name, or the host's name if the command names hosts
+ */
 export function outcomeText(name: string, outcome: RolloutOutcome): string {
   const { state, sentence, why, output, service } = outcome
   if (state === 'done') return `${name}: ${printable(sentence)}`
@@ -27,7 +30,10 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
   ].join('\n')
 }
 
-/** @param node the host of the release. Undefined: this one */
+/**
+ * Returns the lines to print for one event of a `release` command.
+ * @param node the host that runs the command. Undefined: this host
+ */
 export function releaseLines(event: ReleaseEvent, service: string, node: string | undefined): string[] {
   const name = printable(`the release of ${service}${node === undefined ? '' : ` on ${node}`}`)
   switch (event.code) {
@@ -70,7 +76,10 @@ export function eventLines(event: DeployEvent, { service, releaseHost }: DeployR
   }
 }
 
-/** @param name the service, or its host if the command is about other hosts */
+/**
+ * Warns that the old replica stops before the new one starts.
+ * @param name the text's first word: the service's name, or the host's name if the command names hosts
+ */
 export function stopsFirstText(name: string): string {
   return `${printable(name)}: two replicas cannot run here side by side, so the old one stops first, and one is missing meanwhile. To avoid that, use no fixed port`
 }

@@ -85,8 +85,8 @@ export function hasBalancer({ id }: PlanReport): boolean {
 }
 
 /**
- * Describes the effects of changed settings for shared addresses. They do not affect HAProxy, so the
- * rest of the plan does not show them.
+ * Describes the effects of changes to `balancer.address` and `balancer.failover`. These settings do not
+ * affect HAProxy, so the rest of the plan does not show their effects.
  */
 function addressTexts(settings: PlanReport['settings']): string[] {
   const change = settings.find(({ path }) => path === 'balancer.address')

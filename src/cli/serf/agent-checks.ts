@@ -187,7 +187,7 @@ function checkStart(options: Options): void {
     )
 }
 
-/** A larger keyring file is not read, but assumed to contain keys. */
+/** The size of the largest keyring file that is checked. A larger file is assumed to contain keys. */
 const READ_KEYRING_BYTES_MAX = 1024
 
 /** Returns Serf's error for a keyring file that is missing or contains no keys. */

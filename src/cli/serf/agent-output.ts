@@ -52,7 +52,8 @@ export class DelayedLog {
   }
 
   /**
-   * Listens for output errors. Removes other listeners, because they would end the process.
+   * Makes `listener` the only listener for errors of standard output. The earlier listeners would end
+   * the process.
    */
   on(event: 'error', listener: () => void): void {
     process.stdout.removeAllListeners(event).on(event, listener)

@@ -39,7 +39,10 @@ export function auditRecord(
   return { actor, command, outcome: `refused: ${refusal}`, refusal }
 }
 
-/** True if the handler has recorded the action itself. With the status 400 or 503, no handler has run. */
+/**
+ * True if the route's handler has already written the action to the event log. The statuses 400 and 503
+ * mean that the handler was never called.
+ */
 export function isRecordedByHandler({ handlerRecords }: Audit, { status }: RawAnswer): boolean {
   return handlerRecords === 'tried' ? status !== 400 && status !== 503 : status === 200
 }
@@ -60,15 +63,18 @@ export class Refusals implements Disposable {
     this.#record = record
   }
 
-  /** Counts a request without a valid key. Their number is recorded at the end of the minute. */
+  /**
+   * Counts a request without a valid key. The total is written to the event log at the end of the
+   * minute.
+   */
   count(): void {
     this.#withoutKey++
     this.#startMinute()
   }
 
   /**
-   * Records an action that the caller's key does not allow. Above the limit for one minute, only counts
-   * the action.
+   * Records an action that was refused because the caller's key does not allow it. After
+   * `FORBIDDEN_PER_MINUTE_MAX` records in one minute, further actions are only counted.
    */
   recordForbidden(record: AuditRecord): void {
     if (++this.#forbidden > FORBIDDEN_PER_MINUTE_MAX) return this.count()

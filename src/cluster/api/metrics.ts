@@ -9,7 +9,10 @@ import type {
   SinkReport,
 } from './answers/index.ts'
 
-/** The requests of a pool on this balancer since its agent's start. Prometheus adds up the balancers. */
+/**
+ * The requests of a pool, counted since this agent's start. They cover only this balancer: Prometheus
+ * adds up the numbers of all balancers.
+ */
 export interface PoolMetrics {
   readonly requests: number
   readonly failed: number
@@ -33,7 +36,10 @@ type Sample = readonly [labels: Readonly<Record<string, string>>, value: number 
 const STATUS_VALUES: Readonly<Record<Status, number>> = { ok: 0, degraded: 1, unknown: 1, outage: 2 }
 const SERVER_STATES = ['ready', 'drained', 'draining', 'out'] as const
 
-/** Answers `GET /metrics`. No label holds a sentence, because each new text would be a new series. */
+/**
+ * Returns the text for `GET /metrics`. Labels never contain free text, such as an alert's message,
+ * because Prometheus would make a new time series for each wording.
+ */
 export function metricsText(
   report: HealthReport,
   metricsOf: (pool: string) => PoolMetrics | undefined,

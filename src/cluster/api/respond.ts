@@ -123,7 +123,7 @@ function parse<T>(schema: z.ZodType<T>, given: unknown, place: readonly string[]
   throw new ApiResponseError(400, `${name}: ${message}`)
 }
 
-/** Returns undefined for an error that nobody has expected. */
+/** Returns the HTTP status for an error, or undefined for an unexpected error. */
 function statusOf(error: unknown): number | undefined {
   if (error instanceof ApiResponseError) return error.status
   if (error instanceof RefusedError) return 409

@@ -15,7 +15,10 @@ export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
 export interface ApiRoute {
   /** One or two sentences for docs/api.md. */
   readonly summary: string
-  /** The callers that may use the route. With `ring`, the parameter `node` passes the request on to another agent. */
+  /**
+   * The callers that may use the route. If the list has `ring`, a client can add the parameter `node`,
+   * and the agent forwards the request to that node.
+   */
   readonly rights: readonly Caller[]
   /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
   readonly query?: z.ZodObject
@@ -32,7 +35,11 @@ export interface ApiRoute {
   readonly answer: keyof typeof answers
   /** The maximum size of another agent's answer. A longer one is refused before it is parsed. Default: 16 KiB. */
   readonly answerBytesMax?: number
-  /** The format of the answer. Default: JSON. `metrics`: Prometheus's text. `events`: server-sent events, each of which is an `answer`. */
+  /**
+   * The format of the answer. Default: JSON.
+   * - `metrics`: the text format of Prometheus.
+   * - `events`: server-sent events. Each event has the schema that `answer` names.
+   */
   readonly format?: 'metrics' | 'events'
   /**
    * True if the request can safely be sent twice, like any GET. Agents then send it over a keep-alive
@@ -42,8 +49,8 @@ export interface ApiRoute {
   /** True if only balancers have a handler. Other nodes say that they are not a balancer. */
   readonly isForBalancers?: true
   /**
-   * True if the answer is sent without masking secrets. This is for answers with texts that others have
-   * written, and for answers whose receiver needs the keys in them.
+   * True if secrets in the answer are not masked. Use it if the answer only passes on foreign text,
+   * such as tags or log lines, or if the receiver needs the keys in the answer.
    */
   readonly showsSecrets?: true
   /**
@@ -61,8 +68,9 @@ export interface Audit {
    */
   readonly command: readonly [before: string, after?: string]
   /**
-   * Which requests the handler records in the event log itself. `begun`: only successful requests.
-   * `tried`: refused requests, too.
+   * The handler writes some requests to the event log itself. This field says which:
+   * - `begun`: only successful requests.
+   * - `tried`: refused requests, too.
    */
   readonly handlerRecords: 'begun' | 'tried'
 }

@@ -7,8 +7,9 @@ const INTERVAL_MS = 1_000
 const PINGS_PER_SECOND = 4
 
 /**
- * Pings the balancers in turn, at most one each second. A restarted balancer may know no members until a
- * member pings it. Gossip's own probes can take some seconds to reach it.
+ * Pings the balancers in turn, with at most one ping each second. This helps a restarted balancer,
+ * which may know no members until one pings it. Without these pings, it would wait some seconds for a
+ * normal gossip probe.
  */
 export function pingBalancers(serf: Serf, { clock, random }: Deps, scope: Scope): void {
   let round = random.below(1000) // so that members begin with different balancers

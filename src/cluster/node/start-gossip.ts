@@ -37,8 +37,11 @@ class AddressGoneError extends MusterError {
 
 /**
  * Starts Muster's own gossip, or connects to the real Serf agent of this host.
- * @returns `gossip`: the same object as `serf`, or undefined if a real Serf agent is used.
- * `keyring`: the current ring keys, undefined without any. Beside a real Serf agent, they protect only the requests between agents
+ * @returns
+ * - `serf`: the gossip backend.
+ * - `gossip`: the same object if it is Muster's own gossip, otherwise undefined.
+ * - `keyring`: the current ring keys, if there are any. With a real Serf agent, they protect only the
+ *   requests between agents.
  * @throws the errors of `startSerf` and `startRemoteSerf`
  */
 export async function startGossipBackend(

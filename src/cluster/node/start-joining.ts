@@ -28,7 +28,7 @@ export async function joinEarly(
   await ended
 }
 
-/** Joins the ring in the background, and again if a member of the join list is missing. */
+/** Joins the ring in the background. Joins again whenever a member of the join list is missing. */
 export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
     await deps.whenReady(signal)

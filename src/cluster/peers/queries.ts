@@ -13,7 +13,10 @@ import { BALANCER_ROLE } from '../tags/tags.ts'
 const PREFIX = '_muster_'
 /** Serf's default limit for a query or an answer, with its header. */
 const MESSAGE_BYTES_MAX = 1024
-/** A query lists the nodes that it asks. If their names need more bytes than this, it asks all members. */
+/**
+ * The most bytes for the list of node names in a query. If the list is longer, the query goes to all
+ * members instead.
+ */
 const NAMES_BYTES_MAX = 400
 
 /** One kind of question. Its request and its answer must each fit into about 900 bytes. */
@@ -50,8 +53,8 @@ export interface PeerQueries {
     onAnswer?: OnAnswer<Answer>,
   ): Promise<Map<string, Answer>>
   /**
-   * Registers the handler for one kind of query. Invalid requests are ignored. If the handler fails, no
-   * answer is sent, because the sender asks again.
+   * Registers the handler for one kind of query. Invalid requests are ignored. If the handler fails,
+   * the sender gets no answer, and asks again.
    * @param answer the handler. It returns undefined to send no answer
    * @returns a function that removes the handler
    */

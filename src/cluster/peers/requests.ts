@@ -186,7 +186,10 @@ class Pauses {
     this.#clock = clock
   }
 
-  /** Calls `ask`. During a pause, throws the last error again instead. */
+  /**
+   * Calls `ask`, unless the member `name` is paused after an invalid answer. In that case, throws the
+   * error of that answer again.
+   */
   async guard(name: string, ask: () => Promise<unknown>): Promise<unknown> {
     const pause = this.#pauses.get(name)
     if (pause !== undefined && this.#clock.nowMs() < pause.untilMs) throw pause.error

@@ -9,8 +9,8 @@ import { stateDigestIn } from '../tags/tags.ts'
  */
 const ANNOUNCERS = 3
 /**
- * A node waits a random time before it changes its tag: at most this value times the number of members.
- * Meanwhile it sees whether other members have already announced the same digest.
+ * A node waits a random time before it announces a digest, to see whether other members announce it
+ * first. The longest wait is this value multiplied by the number of members.
  */
 const DELAY_MS_PER_MEMBER = 100
 const SYNCS_AT_ONCE_MAX = 2
@@ -46,7 +46,7 @@ export class AntiEntropy {
   #digests: readonly string[] = []
   #announced = ''
   #tagDueMs: number | undefined
-  /** Maps the name of a member to the digest for which a sync runs. */
+  /** The running syncs. Maps the name of the other member to the digest that it has announced. */
   readonly #syncing = new Map<string, string>()
   readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
   #isStopped = false

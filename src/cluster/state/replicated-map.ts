@@ -17,8 +17,8 @@ const DIGEST_CHARACTERS = 8
 
 /**
  * False for a time that is more than 100 years ahead of this host's clock. This is the only check for
- * wrong clocks. The limit rises with the clock, so a later write can always use a higher timestamp than
- * an accepted entry has.
+ * wrong clocks. The limit moves forward with the clock, so any accepted entry can later be overwritten
+ * with a higher timestamp.
  */
 export function isPlausibleTime(timeMs: number, wallMs: number): boolean {
   return timeMs <= wallMs + AHEAD_MS_MAX
@@ -36,7 +36,10 @@ export class ReplicatedMap {
   #entries: ReadonlyMap<string, StateEntry>
   #digest: string
 
-  /** @param saved the entries of an earlier run. Their stamps are trusted, because the clock may be wrong now */
+  /**
+   * @param saved the entries of an earlier run. Their timestamps are not checked against this host's
+   * clock, because that clock may be wrong now
+   */
   constructor(saved: readonly StateEntry[] = []) {
     this.#entries = newestThatFit(saved)
     this.#digest = digestOf(this.entries())

@@ -119,8 +119,9 @@ export class SharedState {
   }
 
   /**
-   * Exchanges entries with these nodes now, without a wait for gossip. Never throws.
-   * @returns the nodes that have answered. They and this node have each other's entries on disk
+   * Exchanges entries with these nodes at once, and does not wait for gossip. Never throws.
+   * @returns the nodes that have answered. With each of them, both sides have saved the other's entries
+   * to disk
    */
   async syncWith(nodes: readonly string[]): Promise<string[]> {
     const { serf, log } = this.#deps
@@ -214,8 +215,8 @@ export class SharedState {
 }
 
 /**
- * Reads the saved entries. Ignores the file if all ring keys have been replaced since it was written,
- * because somebody who stole an old key may have written its entries.
+ * Reads the saved entries. Discards them if all ring keys have been replaced since they were saved. An
+ * old key may have been stolen, and the thief may have written entries.
  */
 async function readSaved({ file, keyring, log }: StateDeps): Promise<SavedState | undefined> {
   const saved = await file.read().catch((failure: unknown) => {

@@ -56,8 +56,10 @@ export class Table<T> {
   }
 
   /**
-   * Sets a value on this node at once. Resolves when it is on this node's disk. Other nodes get it soon after.
-   * @throws RefusedError if the value is invalid or exceeds a limit, KeyNeededError. Then nothing is changed
+   * Sets a value on this node at once. Resolves when the value is on this node's disk. Other nodes get
+   * it soon after. After an error, nothing is changed.
+   * @throws RefusedError if the value is invalid or exceeds a limit
+   * @throws KeyNeededError if this node cannot send the value to other members
    */
   async set(name: string, value: T): Promise<void> {
     const [issue] = this.#schema.safeParse(value).error?.issues ?? []

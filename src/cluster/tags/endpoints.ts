@@ -17,7 +17,7 @@ import type { SerfMember } from '../../gossip/serf/index.ts'
 export interface Endpoint {
   readonly pool: string
   readonly port: number
-  /** Undefined means 1. */
+  /** The server's weight. Undefined means a weight of 1. */
   readonly weight: number | undefined
   /**
    * `plain`: the member only has Serf's tag `role=backend`, so it is not known whether the server is
@@ -33,9 +33,12 @@ interface EndpointReading {
   readonly refused: readonly string[]
 }
 
-/** The default of the tag `port`. */
+/** The port of a member that has `role=backend`, but no tag `port`. */
 const PLAIN_PORT = 3000
-/** The most endpoints of a member, in all pools together. Ranges would allow 65535 in each pool. */
+/**
+ * The most endpoints of a member, in all pools together. Without this limit, one port range could
+ * announce 65535 endpoints in each pool.
+ */
 export const ENDPOINTS_PER_MEMBER_MAX = 512
 /** The most endpoints that a tag lists one by one. With more, it uses ranges. */
 export const ENDPOINTS_WITHOUT_RANGES_MAX = 32
@@ -110,7 +113,10 @@ export function isHostLocal(ip: string): boolean {
   return /^(127\.|169\.254\.|0\.|::1$|::$|fe[89ab][0-9a-f]:)/i.test(ip)
 }
 
-/** @param countMax the endpoints above this number are refused */
+/**
+ * Parses the value of a pool's tag.
+ * @param countMax the most endpoints to accept. Further endpoints are refused
+ */
 function readPool(pool: string, value: string, countMax: number): EndpointReading {
   if (!isPoolName(pool))
     return refuse(`pool name ${JSON.stringify(pool)} is not 1 to 48 letters, digits, - or _`)

@@ -50,15 +50,18 @@ export interface LocalReplicas {
   /** The host has missed a deploy. */
   readonly isOutdated: boolean
   /**
-   * The number of the last deploy whose version this host has. 0: the agent has just started, and has
-   * not announced the number yet.
+   * The number of the last deploy that this host has received. It is 0 while an agent that has just
+   * started has not announced the number yet.
    */
   readonly took: number
   /**
    * The number of replicas that are being drained or stopped. The scheduler sets it, for `muster drain`.
    */
   readonly stopping: number
-  /** The memory of one replica in MiB, for hosts that have never run one. 0: not known. The scheduler sets it. */
+  /**
+   * The memory that one replica uses, in MiB, or 0 if unknown. The scheduler sets it. Hosts that have
+   * never run a replica use it as an estimate.
+   */
   readonly megabytes: number
   /**
    * The most requests that one replica handles at once. 0: no limit. The scheduler sets it, and
@@ -68,13 +71,14 @@ export interface LocalReplicas {
   /** The host has just booted or woken up, and decides nothing yet. Its `desired` may be old. */
   readonly isSettling: boolean
   /**
-   * True if the host has often failed and returned lately, or its starts have failed. It is the last
-   * choice for new replicas.
+   * True if the host has often failed and come back lately, or if replicas have failed to start on it.
+   * Such a host is the last choice for new replicas.
    */
   readonly isUnstable: boolean
   /**
-   * True if this host forbids moving replicas between hosts. Either a deploy's new version has not
-   * passed its check yet, or the host that would get the replica keeps failing and returning.
+   * True if this host forbids moving replicas between hosts. It does so in two cases:
+   * - The new version of a deploy has not passed its check yet.
+   * - The host that would get the replica keeps failing and coming back.
    */
   readonly vetoesMove: boolean
 }

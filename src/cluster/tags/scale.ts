@@ -51,13 +51,16 @@ const FLAGS = {
 const UNSCHEDULABLE = 'x'
 
 /**
- * The most hosts that a balancer lists as down in its tag. The replicas of further hosts are replaced
- * only when gossip detects their failure.
+ * The most hosts that a balancer lists as down in its tag. If more hosts are down, their replicas are
+ * replaced only after gossip has detected the failure.
  */
 const DOWN_HOSTS_MAX = 16
 const HASH_LENGTH = 3
 
-/** Returns a tag such as `scale.web=a3b12n5r2f1@`. The pool follows the `@`, unless it has the service's name. */
+/**
+ * Encodes local replicas as a tag, such as `scale.web=a3b12n5r2f1@`. `NUMBERS` explains the letters.
+ * The pool's name follows the `@`, but is left out if it equals the service's name.
+ */
 export function localReplicasTags(service: string, local: LocalReplicas): Tags {
   const numbers = keysOf(NUMBERS).map(key => (local[key] > 0 ? `${NUMBERS[key][0]}${local[key]}` : ''))
   const flags = keysOf(FLAGS).map(key => (local[key] ? FLAGS[key] : ''))
@@ -93,8 +96,8 @@ export function localReplicasIn(tags: Tags): Map<string, LocalReplicas> {
 }
 
 /**
- * Returns the pools for which the member has a service, but no ready server. A pool with `scale` is
- * returned only while the member starts a replica, because it is normal for a host to run no replica.
+ * Returns the pools in which the member has a service, but no ready server. A pool with `scale` counts
+ * only while the member is starting a replica, because a host without replicas is normal.
  */
 export function unreadyPoolsIn(tags: Tags): string[] {
   const isIdle = (pool: string) =>
@@ -151,9 +154,10 @@ export function wantedTags(wanted: ReadonlyMap<string, number>): Tags {
 }
 
 /**
- * Returns the tag in which a balancer lists the hosts and servers that are down for it. The tag has
- * short hashes, because names are long.
- * @param hosts the most important first. `host` means all servers of a host, and `host:port` one server
+ * Returns the tag that lists the hosts and servers that this balancer sees as down. The tag has short
+ * hashes instead of names, to save space.
+ * @param hosts the most important first. A name such as `web-1` means all servers of that host, and
+ * `web-1:3000` means one server
  */
 export function downTags(hosts: readonly string[]): Tags {
   const hashes = hosts.slice(0, DOWN_HOSTS_MAX).map(host => shortHashOf(host))
@@ -175,8 +179,8 @@ export function balancerViewIn(tags: Tags): BalancerAnnouncement | undefined {
 
 /**
  * Converts a member into the `Peer` that placement uses. The status `leaving` becomes `alive`, because
- * after a leave during a network split, a member can keep that status long after it has come back. A
- * member that really leaves says in its tags that it is drained.
+ * it can be outdated: a member that leaves during a network split can keep it long after its return. A
+ * member that really leaves is still recognized, because its tags say that it is drained.
  */
 export function peerOf({ name, status, tags }: SerfMember): Peer {
   return {

@@ -63,7 +63,7 @@ export function scaledServicesIn(tags: Tags): string[] {
   return keys.map(key => key.slice(SCALE_PREFIX.length))
 }
 
-/** Removes the tags by which hosts and balancers agree on replicas and on the shared state. They change at each step. */
+/** Returns the tags without those about replicas and the shared state, which change very often. */
 export function withoutScaleTags(tags: Tags): Tags {
   const isAboutScale = (key: string) =>
     key.startsWith(SCALE_PREFIX) || [WANTED_TAG, DOWN_TAG, STATE_TAG].includes(key)
@@ -78,7 +78,10 @@ export function isPlainBackend(tags: Tags): boolean {
   return tags['role'] === 'backend' && poolsIn(tags).length === 0
 }
 
-/** True if the member's server listens on the `port` of its pool, because no tag names another. */
+/**
+ * True if the member has `role=backend`, but its tags name no port. Its server then uses the pool's
+ * setting `port`.
+ */
 export function usesPortOfPool(tags: Tags): boolean {
   return isPlainBackend(tags) && tags['port'] === undefined
 }
@@ -93,7 +96,10 @@ export function isContainerAgent(tags: Tags): boolean {
   return CONTAINER_TAG in tags
 }
 
-/** Returns a text that changes with the routes of the member's containers. Undefined: they have none. */
+/**
+ * Returns the version of the routes that the labels of the member's containers ask for. Returns
+ * undefined if the member has no such routes.
+ */
 export function routesVersionIn(tags: Tags): string | undefined {
   return tags[ROUTES_TAG]
 }

@@ -217,8 +217,8 @@ const STOP_GRACE_MS = 2_000
 const EARLY_EVENTS_MAX = 4096
 
 /**
- * Keeps events until the handlers start. They start late, because scripts may call the agent.
- * @param joinsNow true: the first event is the join of this node, as in Serf
+ * Keeps events until the handlers start. The handlers start late, because scripts may call the agent.
+ * @param joinsNow true if this node is joining now. Then its own join is the first event, as in Serf
  * @returns a function that ends the collection and returns the events
  */
 export function collectEarlyEvents(serf: GossipBackend, joinsNow: boolean): () => SerfEvent[] {

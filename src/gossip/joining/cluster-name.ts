@@ -1,7 +1,7 @@
 const LABEL_BYTES_MAX = 63 // the limit of DNS for each part between dots
 /**
- * The maximum length of a cluster's name. It is part of a DNS name of at most 255 bytes, of which the
- * node's name can take 100.
+ * The maximum length of a cluster's name. A DNS name has at most 255 bytes. It must hold both the
+ * cluster's name and up to 100 bytes of the node's name.
  */
 const CLUSTER_BYTES_MAX = 120
 

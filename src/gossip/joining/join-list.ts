@@ -24,15 +24,16 @@ export interface RingView {
 export interface PeerAnswer {
   /** The addresses that answered. Empty if the gossip backend does not report them. */
   readonly addresses: readonly Address[]
-  /** The names of the members that were alive at that time, without this node. */
+  /** The names of the other members that were alive when the answer arrived. */
   readonly aliveMembers: readonly string[]
 }
 
 /**
- * Checks whether the member at an address of the join list, `[name/]host[:port]`, is in the
- * cluster. Does not use the network. An IP address is compared with the addresses of the
- * members. For a host name, and for an address that no member announces (NAT, load balancer),
- * the last answer decides.
+ * Checks whether a peer of the join list is in the cluster. Does not use the network. It looks for the
+ * peer's IP address among the members. That fails for a host name, and for an address that no member
+ * announces (NAT, load balancer). Then it uses `answer` to find the member.
+ * @param address `[name/]host[:port]`
+ * @param answer the peer's last answer to a join
  */
 export function isPeerJoined(
   address: string,
@@ -72,8 +73,8 @@ function toJoinMember({ name, ip, port, status }: SerfMember): JoinMember {
 }
 
 /**
- * True if each address belongs to an alive member. A failed member with the same address does
- * not matter: it is the old name of a renamed node.
+ * True if every address in `members` has at least one alive member. A renamed node appears twice with
+ * the same address: alive under its new name, and failed under its old name.
  */
 function areAddressesAlive(members: readonly JoinMember[]): boolean {
   const alive = new Set(members.filter(member => member.isAlive).map(normalAddress))

@@ -4,9 +4,10 @@ import { isPeerJoined, type PeerAnswer, type RingView } from './join-list.ts'
 /** The functions of the gossip backend that joining uses. */
 export interface Joinable {
   /**
-   * Tries each address once.
-   * @returns the number of addresses that answered, these addresses if the backend reports them, and
-   *   the errors
+   * Tries to join each address once. The result has:
+   * - `contacted`: the number of addresses that answered.
+   * - `answered`: these addresses, if the gossip backend reports them.
+   * - `errors`: why the other addresses failed.
    */
   join(addresses: readonly string[]): Promise<{
     contacted: number
@@ -37,8 +38,8 @@ const RETRY_MS_MIN = 100
  */
 const FAST_RETRY_MS_MAX = 1_000
 /**
- * How long a missing peer is retried quickly. After that, it is tried less often, because a restarting
- * node would be back within minutes.
+ * For this long, a missing peer is retried quickly, because a restart takes only minutes. Later, the
+ * peer is tried less often.
  */
 const FAST_RETRY_PERIOD_MS = 10 * 60_000
 /** How often the join list is compared with the ring. */
@@ -182,7 +183,9 @@ class Joiner {
       log.info({ address, errors }, 'a peer from the join list has gone; trying again until it is back')
   }
 
-  /** Once every address was tried, logs that none answers and this node is alone. */
+  /**
+   * Warns that no peer answers and that this node is alone. Logs nothing until every address was tried.
+   */
   #logAlone(): void {
     // Peers that were never missing, such as this node itself, are not tried. Do not wait for
     // them.

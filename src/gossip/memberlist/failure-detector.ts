@@ -32,7 +32,8 @@ interface Probe {
   readonly startedAtMs: number
   readonly deadlineMs: number
   /**
-   * The timer of the current phase. It first ends the wait for a direct ack, and later the whole probe.
+   * The timer of the current phase. In the first phase, it limits the wait for a direct ack. In the
+   * second phase, it ends the probe.
    */
   timer: QueuedTimer | undefined
   hasAskedOthers: boolean

@@ -231,7 +231,10 @@ export class Membership {
     this.#context.conflictingNames.delete(member.name)
   }
 
-  /** Makes the member suspect. If another address announces its name, the name moves there. */
+  /**
+   * Makes the member suspect. If a node at another address has claimed the member's name, the member
+   * gets that address.
+   */
   handleFailedProbe(member: SwimEntry, incarnation: number, nowMs: number): void {
     const { name: node, conflictingAlive } = member
     member.hasFailedLastProbe = true

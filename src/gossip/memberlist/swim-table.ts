@@ -18,8 +18,8 @@ export interface SwimTable {
    */
   add(info: MemberInfo, nowMs: number): SwimEntry
   /**
-   * Returns the next target in probe order. At the end of each round, removes reapable
-   * members.
+   * Returns the next member to probe. After each round through the table, removes the members for which
+   * `isReapable` is true.
    */
   nextToProbe(
     isTarget: (member: SwimEntry) => boolean,

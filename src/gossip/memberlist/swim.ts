@@ -231,7 +231,10 @@ export class Swim {
     return this.#takeEffects()
   }
 
-  /** Pings a failed member. If it answers, joins it with a push/pull, which costs more. */
+  /**
+   * Pings a failed member, and joins it with a push/pull if it answers. The ping comes first, because
+   * it is cheaper than a push/pull.
+   */
   pingFailedMember(node: string, to: Address, nowMs: number): SwimEffect[] {
     const atMs = this.#advance(nowMs)
     const onAck = () => void this.#effects.push({ kind: 'push-pull', peer: to, join: true, node })
@@ -341,9 +344,9 @@ export class Swim {
   }
 
   /**
-   * Sends a member its own leave message. The member has probably restarted with a lower
-   * incarnation, so its alive messages look old until it refutes. Go's memberlist waits for the
-   * member's next push/pull, for up to a minute.
+   * Tells a member that this node lists it as left, so that the member refutes this. The member has
+   * probably restarted with a lower incarnation. Until it refutes, its alive messages look old. Go's
+   * memberlist instead waits up to a minute for the member's next push/pull.
    */
   #askToRefute(member: Member): void {
     this.#sender.sendWithoutGossip(member, [leaveMessage(member)])

@@ -15,8 +15,8 @@ export class UnknownKeySenders {
 
   /**
    * Records that `ip` has used an unknown key.
-   * @param wasAsked true if this node has opened the connection. Such senders have extra room in the
-   *   list, so forged addresses cannot keep them out
+   * @param wasAsked true if this node has opened the connection to `ip`. The list has extra room for
+   *   such senders, so that they still fit when forged addresses have filled it
    * @returns true if the sender must be reported now
    */
   add(ip: string, nowMs: number, wasAsked = false): boolean {

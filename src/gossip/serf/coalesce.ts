@@ -13,11 +13,10 @@ interface CoalescingListener {
 }
 
 /**
- * Returns a listener that hands events to `listener` in batches, as Serf's agent does. A batch
- * has the latest event of each member and the newest user event of each name. Other events do
- * not wait.
- * @param options.keepsAll delivers all member events in their order. Otherwise, a failure that
- *   ends within a second is not reported, as in Serf (serf#393, #465)
+ * Returns a listener that hands events to `listener` in batches, as Serf's agent does. A batch has the
+ * latest event of each member and the newest user event of each name. Other events do not wait.
+ * @param options.keepsAll if true, all member events are delivered in their order. If false, a member
+ *   that fails and returns within a second is not reported, as in Serf (serf#393, #465)
  */
 export function coalesceEvents(
   listener: (event: SerfEvent) => void,

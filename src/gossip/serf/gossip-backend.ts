@@ -86,7 +86,7 @@ export interface JoinOptions {
 
 export interface QueryParams extends DirectOptions {
   readonly name: string
-  /** Default: empty. */
+  /** The data that the query carries. Default: empty. */
   readonly payload?: Uint8Array
   readonly filters?: QueryFilters
   /** Ask each member that matches the filters for an acknowledgement. Default false. */

@@ -22,7 +22,10 @@ export interface SerfMember {
   readonly protocolMin: number
   readonly protocolMax: number
   readonly protocolCur: number
-  /** The same for Serf's protocol, which memberlist calls the delegate protocol. */
+  /**
+   * The versions of Serf's protocol that the member supports, and the one in use. memberlist calls it
+   * the delegate protocol.
+   */
   readonly delegateMin: number
   readonly delegateMax: number
   readonly delegateCur: number

@@ -123,8 +123,8 @@ export class NodeTags {
 
   /**
    * Announces the endpoints of labeled containers, which Muster has not started itself.
-   * @param routes the value of `ROUTES_TAG`. It changes with the containers, so that balancers fetch
-   *   their routes again
+   * @param routes the value of `ROUTES_TAG`. When this value changes, balancers fetch the routes of the
+   *   containers again
    * @returns the containers that do not fit into the tags
    */
   setContainers(containers: readonly ServiceEndpoint[], routes?: string): ServiceEndpoint[] {
@@ -136,9 +136,9 @@ export class NodeTags {
   }
 
   /**
-   * Replaces the tags about replicas that one part of the agent has built with `scale.ts`. A change is
-   * also sent directly to the hosts that share replicas, because gossip is slow when many members change
-   * their tags at once.
+   * Replaces one group of the tags about replicas (see `scale.ts`). A change is also sent directly to
+   * the hosts that share replicas, because gossip is slow when many members change their tags at once.
+   * @param part names the part of the agent that owns this group
    */
   setScaleTags(part: string, tags: Tags): void {
     this.#scaleTags.set(part, tags)
@@ -249,8 +249,9 @@ export class NodeTags {
   }
 
   /**
-   * Returns the node's own tags, plus each group of `#scaleTags` that still fits. The tags of the local
-   * replicas have priority, because they are set first. Warns once if a group is left out.
+   * Returns the node's own tags, plus each group of `#scaleTags` that still fits. Warns once if a group
+   * does not fit. Groups are added in the order in which they were set, so the tags of the local
+   * replicas come first.
    */
   #withFittingScaleTags(): Tags {
     let tags: Tags = { ...this.#ownTags, ...(this.#deps.feedsTraefik && { [TRAEFIK_TAG]: '1' }) }
@@ -299,21 +300,26 @@ export class NodeTags {
   }
 }
 
-/** The tags reserve bytes for this many endpoints of a pool whose ports are written as ranges. */
+/**
+ * A large pool writes its ports as ranges in its tag. Space is reserved for this many of its endpoints.
+ */
 const RANGES_MIN = 8
 /**
- * Estimated sizes in the tags: an endpoint such as `+20001!`, a long tag `scale.<name>`, and a
- * balancer's usual tags about replicas.
+ * Estimated sizes in the tags:
+ * - `ENDPOINT_BYTES`: one endpoint, such as `+20001!`.
+ * - `LOCAL_REPLICAS_BYTES`: a long tag `scale.<name>`.
+ * - `BALANCER_BYTES`: the tags about replicas that a balancer usually has.
  */
 const ENDPOINT_BYTES = 7
 const LOCAL_REPLICAS_BYTES = 40
 const BALANCER_BYTES = 80
 
 /**
- * Checks that the tags fit into 512 bytes even when all services drain, which makes the tags longest.
- * Otherwise, balancers would not see all servers. For a pool with more than 32 endpoints, only
- * `RANGES_MIN` endpoints are counted: its tag uses port ranges, so its length depends on which endpoints
- * are ready.
+ * Checks that the tags always fit into 512 bytes. Otherwise, balancers would not see all servers. The
+ * check assumes that all services drain, because the tags are longest then.
+ *
+ * A pool with more than 32 endpoints writes its ports as ranges. The length of its tag then depends on
+ * which endpoints are ready, so the check counts only `RANGES_MIN` of them.
  * @throws TagsTooLargeError
  */
 export function assertTagsFit(

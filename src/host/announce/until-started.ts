@@ -1,8 +1,9 @@
 import type { Supervisor } from '../supervisor/index.ts'
 
 /**
- * Before the node joins, it waits at most this long until its services are ready and in its
- * tags. Some scripts on balancers read a member's tags only when it joins.
+ * Before the node joins, it waits at most this long for its services to become ready. The tags should
+ * list the services from the start, because some scripts on balancers read a member's tags only when
+ * the member joins.
  */
 const SERVICES_WAIT_MS = 3_000
 

@@ -28,8 +28,8 @@ export interface LogCopy<Line extends LogLine = LogLine> {
   /** The timeout of one write. Default: 10 s. */
   readonly writeMsMax?: number
   /**
-   * After the stop, the remaining lines are still copied until this signal aborts. Default: for one
-   * second.
+   * After the signal `stop`, `copyLog` still copies the remaining lines until `timeUp` aborts. Without
+   * `timeUp`, it copies them for one second.
    */
   readonly timeUp?: AbortSignal
 }
@@ -131,8 +131,8 @@ class Deadline implements Disposable {
   }
 
   /**
-   * Runs a write with a timeout. After the stop, this call rejects at the deadline even if the write
-   * ignores its signal, for example on a hanging disk.
+   * Runs a write, and aborts the write's signal after a timeout. A write may ignore that signal, for
+   * example on a hanging disk. This call still rejects when the time after `stop` is over.
    */
   async limit<T>(write: (signal: AbortSignal) => Promise<T>): Promise<T> {
     this.over.throwIfAborted()

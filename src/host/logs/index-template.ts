@@ -1,6 +1,9 @@
 /** The names of the indices in Elasticsearch, and the types of their fields. */
 
-/** The type of a field that is searched as a whole. A longer value stays in the record, but cannot be searched. */
+/**
+ * The type of a field that is searched by its exact value. A value longer than `ignore_above` stays in
+ * the record, but cannot be searched.
+ */
 const keyword = { type: 'keyword', ignore_above: 1_024 }
 const long = { type: 'long' }
 const fields = (properties: object) => ({ properties })

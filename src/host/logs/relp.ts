@@ -15,8 +15,8 @@ const HEADER_LENGTH_MAX = 53
 const NUMBER_MAX = 900_000_000
 
 /**
- * The server has broken the protocol, or has refused a message. The error message is written to follow
- * the server's address, as in "has closed the connection".
+ * The server has broken the protocol, or has refused a message. The error message has no subject, as in
+ * "has closed the connection". The caller puts the server's address before it.
  */
 export class RelpError extends Error {}
 

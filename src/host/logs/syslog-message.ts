@@ -23,8 +23,8 @@ const ID_BYTES_MAX = 512
  */
 const FIELDS_NAME = 'muster@32473'
 /**
- * The size that is assumed for a control character. rsyslog expands a tab to `#011`, and then truncates
- * a message that is too long.
+ * A control character counts as this many bytes, because rsyslog expands it: a tab becomes `#011`.
+ * rsyslog would truncate a message that becomes too long by that.
  */
 const ESCAPE_BYTES = 4
 

@@ -24,8 +24,8 @@ export function parseSyslogUrl(url: string): SyslogServer | undefined {
 
 /**
  * Checks the setting `log.ship.syslog`. All its keys except `url` are TLS settings.
- * @returns the problem, as the end of a sentence that begins with the setting's name. Undefined if there
- *   is none
+ * @returns an error text such as "cannot use udp://…", or undefined if the setting is valid. The caller
+ *   puts the setting's name before the text
  */
 export function syslogProblem({ url, ...tls }: { readonly url: string }): string | undefined {
   if (url.startsWith('udp://'))

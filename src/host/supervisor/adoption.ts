@@ -3,8 +3,8 @@ import { serviceOf } from '../logs/index.ts'
 import { type Owner, placeholderSpec, replicaNumber, type ServiceSpec } from './spec.ts'
 
 /**
- * Returns the keys of the saved process records that belong to an owner. A damaged record names no
- * owner. It is assigned to the owner that has a configured service with the record's name.
+ * Returns the keys of the saved process records that belong to `owner`. A damaged record does not name
+ * its owner. Such a record is included if its service is in `configured`.
  * @param records maps the key of each record to its owner
  */
 export function recordedKeysOf(

@@ -12,8 +12,8 @@ type Command = string | readonly string[] | undefined
 const ONLY_FILES = /^(\/usr)?(\/bin\/)?(chgrp|chmod|chown|install|mkdir|rm|touch) [^;&|`$<>()]*$/
 
 /**
- * Returns the paths that a step with `as_root` depends on. The service's user must not be able to write
- * them, or it could put a script there, or a link to any file.
+ * Returns the paths that a step with `as_root` depends on. These paths must not be writable for the
+ * service's user. Otherwise that user could put a script there, or a link to any file.
  */
 export function pathsOfRootStep(command: Command): string[] {
   const [program, ...others] = pathsIn(command, '/')
@@ -24,8 +24,9 @@ export function pathsOfRootStep(command: Command): string[] {
 }
 
 /**
- * Returns one entry for each word of a command: its path, or undefined if the word is not a path. An
- * example is the script in `sh /srv/app/job.sh`. The first entry is the program.
+ * Finds the paths in a command. Returns one entry for each word, beginning with the program. The entry
+ * is undefined if the word is not a path. So `sh /srv/app/job.sh` gives
+ * `[undefined, '/srv/app/job.sh']`.
  */
 export function pathsIn(command: Command, cwd?: string): (string | undefined)[] {
   const words = [command ?? []]

@@ -18,8 +18,9 @@ const NOTE = /\b(?:INFO|DEBUG|TRACE|INF|DBG)\b|\[(?:info|debug|notice)\]|\b(?:le
 /** A line of an access log. */
 const REQUEST = /\b(?:GET|POST|PUT|PATCH|DELETE|HEAD) \//
 /**
- * Matches an error level in a logger's line, such as `ERROR`. An exception has no level. The difference
- * matters because an exception prints its cause after itself, and a logger before.
+ * Matches an error level, such as `ERROR`. The level distinguishes a logger's line from an exception,
+ * which has none. That matters for finding the cause: a logger prints it before the error, and an
+ * exception prints it after the error.
  */
 const LOGGED_ERROR =
   /\b(?:ERROR|FATAL|CRITICAL|SEVERE|ERR|FTL)\b|\[(?:error|crit|emerg)\]|\b(?:level|lvl)=/
@@ -79,8 +80,8 @@ export function quoteOf(line: string, lengthMax: number): string {
 }
 
 /**
- * Returns the output since the program last served `REQUESTS_MAX` requests, newest line first. The text
- * of routine and harmless lines is replaced by `-`.
+ * Returns the end of the output, the newest line first. It goes back until it has passed `REQUESTS_MAX`
+ * lines of served requests. The text of routine and harmless lines is replaced by `-`.
  */
 function lastWords(output: readonly string[]): Line[] {
   const lines: Line[] = []

@@ -27,7 +27,7 @@ export function describeFailure(reason: ServiceReason, output: readonly string[]
   return { reason: { ...reason, line, ...(CARRIAGE_RETURN.test(line) && { hasCrlf: true }) }, lines }
 }
 
-/** Returns the last 20 lines, or earlier ones if the line at `index` is not among them. */
+/** Returns 20 lines that include the line at `index`. If possible, they are the last 20. */
 export function linesAround(lines: readonly string[], index = lines.length): readonly string[] {
   const first = Math.max(0, Math.min(index - LINES_BEFORE, lines.length - LINES_MAX))
   return lines.slice(first, first + LINES_MAX)

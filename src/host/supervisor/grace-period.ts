@@ -25,9 +25,9 @@ const DRAIN_MS_MAX = { graceful: HOUR_MS, unasked: 8 * HOUR_MS }
 const JOB_MS_MAX = HOUR_MS
 
 /**
- * Returns the `stop` settings for a stop that is not urgent. The drain is longer. In an `unasked` stop,
- * a worker without a pool also gets a longer timeout. A server keeps `stop.timeout`, because it has no
- * work left after its drain.
+ * Returns the `stop` settings for a stop that is not urgent. They allow a longer drain. If the urgency
+ * is `unasked`, a service without a pool (a worker) also gets a longer timeout. A service with a pool
+ * keeps `stop.timeout`, because it has no work left after its drain.
  */
 export function gracefulStopOf({ stop, pool }: ServiceSpec, isUnasked: boolean): ServiceSpec['stop'] {
   return {
@@ -72,7 +72,8 @@ export class StopTimes {
 
   /**
    * Ends the grace period, so the drain takes at most `stop.drain`.
-   * @returns true if nobody had asked for the stop. Its timeout may then be longer than `stop.timeout`
+   * @returns true if the urgency was `unasked`. Such a stop may still have a timeout that is longer than
+   *   `stop.timeout`
    */
   hurry(): boolean {
     this.#gracePeriod?.abort()

@@ -27,13 +27,14 @@ const LEAD_MS = 10_000
  */
 const PERIOD_MS = 2_000
 /**
- * Defines when a `too-large` instance has reached its stable size: when it grows by less than `share` of
- * the limit within `ms`, or at the latest `msMax` after its first sample.
+ * Defines when a `too-large` instance has reached its stable size. One of these conditions is enough:
+ * - It has grown by less than 1 % of the limit (`share`) in the last 3 s (`ms`).
+ * - Its first sample is 60 s old (`msMax`).
  */
 const SETTLED = { share: 0.01, ms: 3_000, msMax: 60_000 }
 /**
- * A `too-large` instance is considered to leak if it grows beyond its stable size by this share of the
- * limit. If its stable size is above the limit, the share refers to that size.
+ * A `too-large` instance counts as leaking if it grows beyond its stable size by this share. The share
+ * refers to the limit or to the stable size, whichever is larger.
  */
 const LEAK_SHARE = 0.25
 

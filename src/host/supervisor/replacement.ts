@@ -4,8 +4,8 @@ export interface MemoryUse {
   readonly bytes: number
   readonly limitBytes: number
   /**
-   * The time since the previous replacement because of memory. Set only if that time is short, see
-   * `QUICK_MS`.
+   * The time since the service was last replaced for using too much memory. Set only if that time is
+   * shorter than `QUICK_MS`.
    */
   readonly lastedMs?: number | undefined
 }
@@ -32,9 +32,9 @@ export function isBroken(
 const RUNAWAY_TIMES = 1.25
 
 /**
- * True if an instance's memory grows so fast that it must be killed before its replacement is done, as
- * the kernel would kill a container. If the instance was already above its limit when the replacement
- * began, its size at that time is used as the limit.
+ * True if an instance has grown to `RUNAWAY_TIMES` its memory limit while it is being replaced. It must
+ * then be killed at once, as the kernel would kill a container. If the instance was already above its
+ * limit when the replacement began, its size at that time counts as the limit.
  */
 export function isRunaway(
   cause: ReplaceCause | undefined,

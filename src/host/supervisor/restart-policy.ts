@@ -16,8 +16,8 @@ export class RestartPolicy {
   }
 
   /**
-   * The number of failures in a row, which is the number of short runs. It is at least 1, because the
-   * end of a stable run is a failure too.
+   * The number of failures in a row. It counts the runs that were shorter than `restart.stable`. It is
+   * at least 1, because a crash after a long run is a failure too.
    */
   get failures(): number {
     return Math.max(1, this.#shortRuns)

@@ -29,8 +29,9 @@ export type ServiceMessage =
   /** The service is ready, and has replaced an unhealthy instance. */
   | { readonly code: 'service-replaced'; readonly cause: ReplaceCause }
   /**
-   * The instance was near its `mem_limit` right after its start. If `lastedMs` is set, instances instead
-   * reach the limit repeatedly, after that time.
+   * The service's `mem_limit` looks too low. There are two cases:
+   * - Without `lastedMs`: the instance was near the limit right after its start.
+   * - With `lastedMs`: one instance after another reaches the limit, after running for that time.
    */
   | (MemoryUse & { readonly code: 'service-too-large' })
   /** The service is ready again after a recent crash. */
@@ -40,7 +41,7 @@ export type ServiceMessage =
 export type ServiceAlert =
   /** In the last day, a stop of the service has ended with SIGKILL. */
   | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
-  /** Services in `outdated` are replaced or stopped when those in `unready` are ready. */
+  /** A configuration change waits for the `unready` services. The `outdated` ones run until then. */
   | {
       readonly code: 'change-waits'
       readonly outdated: readonly string[]

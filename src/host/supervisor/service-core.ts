@@ -236,8 +236,8 @@ export class ServiceCore {
   }
 
   /**
-   * Shortens a stop in progress: SIGKILL comes at most `timeoutMs` after now, or after the end of the
-   * drain.
+   * Shortens a stop in progress, so that SIGKILL comes within `timeoutMs`. That time counts from now.
+   * During a drain, it counts from the end of the drain.
    */
   limitStop(nowMs: number, timeoutMs: number): void {
     this.#stopTimeoutMs = Math.min(this.#stopTimeoutMs, timeoutMs)
@@ -287,8 +287,9 @@ export class ServiceCore {
   }
 
   /**
-   * True if the service is a job that may have succeeded, but its exit status is unknown. Such a job is
-   * not restarted, so an operator decides. Always false for a server, which is restarted in any case.
+   * True if a job has ended with an unknown exit status, so it may have succeeded. Muster does not
+   * restart such a job, and leaves the decision to an operator. Always false for a service with a port,
+   * because that is a server and not a job.
    */
   #mayBeDone(reason: ServiceReason): boolean {
     const { restart, port, hasAutoPort, containerPort } = this.#spec

@@ -114,7 +114,7 @@ export function replicaSpec(first: ServiceSpec, name: string): ServiceSpec {
   return name === first.name ? first : { ...first, name, replicaOf: first.name }
 }
 
-/** True if two instances would need the same port of the host. */
+/** True if the service uses a fixed port of the host, so two instances cannot run side by side. */
 export function hasFixedPort({ port, hasAutoPort, ports = [] }: ServiceSpec): boolean {
   return (
     (port !== undefined && hasAutoPort !== true) || ports.some(({ outside }) => outside !== undefined)

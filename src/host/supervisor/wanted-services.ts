@@ -3,8 +3,8 @@ import { type Owner, replicaName, replicaNumber, replicaSpec, type ServiceSpec }
 import { type Difference, differenceFrom } from './steps.ts'
 
 /**
- * The services that this host should run. Each owner provides a list. In that list, a service with
- * `scale` is only a template. The wanted services are the replicas that were added for it.
+ * The services that this host should run. Each owner provides a list of services. A service with `scale`
+ * does not run itself: it is a template for the replicas that `addReplica` adds.
  */
 export class WantedServices {
   /**
@@ -40,8 +40,8 @@ export class WantedServices {
   }
 
   /**
-   * Replaces an owner's list. An instance with a replica's name becomes a replica, so that a change to
-   * `scale` restarts nothing.
+   * Replaces an owner's list of services. If a service gains `scale`, its instances (`web`, `web.2` …)
+   * become its replicas. So that change restarts nothing.
    * @param running the names of the owner's instances, without surplus replicas
    * @param recorded the names of the instances of an earlier agent
    */

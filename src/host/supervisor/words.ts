@@ -13,8 +13,8 @@ export function wordsOf(command: string | readonly string[]): readonly string[] 
 }
 
 /**
- * Escapes one match of `QUOTED` for `shlex`. Otherwise `shlex` would treat `$'…'` as a Bash string,
- * while Compose and `sh` keep the `$`.
+ * Escapes one match of `QUOTED`, so that the library `shlex` reads it as Compose and `sh` do. For
+ * example, they keep the `$` of `$'…'`, but `shlex` would read that as a Bash string.
  */
 function forShlex(part: string): string {
   if (part === '$') return '\\$'
@@ -22,9 +22,9 @@ function forShlex(part: string): string {
 }
 
 /**
- * Rewrites a text in double quotes with single quotes.
- * In double quotes, `shlex` differs from shells and Compose. It keeps the backslash of `\$`, and it
- * drops backslashes from the part of the word before the quotes.
+ * Converts `"text"` to `'text'`, because `shlex` reads double quotes differently from shells and
+ * Compose. `shlex` keeps the backslash of `\$`. It also drops the backslashes that come before the
+ * quotes in the same word.
  */
 function inSingleQuotes(doubleQuoted: string): string {
   const text = doubleQuoted.slice(1, -1).replace(/\\([$`"\\])|\\\n/g, '$1')

@@ -38,13 +38,16 @@ export interface Site {
 
 /** The overview draws up to this many pools as a traffic map. With more pools, it shows a list. */
 const MAP_POOLS_MAX = 3
-/** The list expands at most this many sites in trouble. Further sites in trouble are its first rows. */
+/**
+ * The list expands at most this many sites in trouble. The others get one row each, before the healthy
+ * sites.
+ */
 const OPEN_MAX = 4
 /** A site's metrics are averaged over this time. Otherwise a quiet site's rate would jump between 0 and 1. */
 const MEAN_MS = 10_000
 /**
- * The share of failed requests from which a site can be marked red. The agent uses the same threshold
- * for the status `outage`, so a site with fewer failures has not caused that status.
+ * Failed requests can make a site red only if their share is at least this large. The agent uses the
+ * same threshold for the status `outage`, so a site with fewer failures has not caused that status.
  */
 const HURT_SHARE = 0.05
 
@@ -78,8 +81,8 @@ export function isMuted(title: string): boolean {
 }
 
 /**
- * The notes of the servers whose fault is muted. A fault refers only to its first server, so its other
- * servers are recognized by their equal `note`.
+ * The `note` texts of muted faults, such as `keeps crashing`. A fault can affect several servers, but it
+ * has the id of only the first one. The other servers are found by their `note`, which is the same.
  */
 const mutedNotes = computed(() => {
   if (report.value === undefined) return []

@@ -82,7 +82,10 @@ export const traffic = computed((): TrafficSample | undefined => {
     servers: servers && Object.fromEntries(ready),
   }
 })
-/** True in the first second of a fault. The sample can lack a crashed server then, so the rates do not add up. */
+/**
+ * True in the first second of a fault. The rates of the servers may not add up to the total then,
+ * because a crashed server can be missing from the sample.
+ */
 export const isFaultNew = computed(() => {
   const { status, sinceMs = 0 } = report.value?.summary ?? {}
   return !past.value && status !== 'ok' && (sample.value?.atMs ?? 0) < sinceMs + 1_000

@@ -2,9 +2,10 @@
 import { groupBy } from '../../base/tools/index.ts'
 
 /**
- * - `none`: the programs do what they did before. The operator should only know about the line.
- * - `behaviour`: they do something else, or nobody knows. The operator must accept this.
- * - `refused`: the result could not work. Nobody can accept this.
+ * The effect of a difference on the imported programs.
+ * - `none`: they behave as before. The operator is only informed.
+ * - `behaviour`: they behave differently, or the effect is unknown. The operator must accept this.
+ * - `refused`: the result would not work, so the import is refused.
  */
 export type ImportEffect = 'none' | 'behaviour' | 'refused'
 
@@ -12,7 +13,7 @@ export interface ImportDifference {
   readonly path: string
   /** Undefined if the difference is about the whole file, or about a line that is missing. */
   readonly line: number | undefined
-  /** The line as it is printed. Only its key, if the rest may hold a secret. */
+  /** The text to print for the line. It is only the line's key if the value may hold a secret. */
   readonly text: string
   /** Says what is different, and what to do. Lines with the same advice are printed together. */
   readonly advice: string

@@ -35,9 +35,10 @@ export interface Imported {
   /** The template for HAProxy's file. Undefined without a haproxy.cfg. */
   readonly template?: string
   /**
-   * Names the lines that HAProxy refuses.
-   * @param output of `haproxy -c` for the template, rendered with one member in each pool
-   * @param name the rendered file's name in `output`
+   * Returns a difference for each line that HAProxy refuses.
+   * @param output the output of `haproxy -c`. For that check, render the template with one member in
+   *   each pool
+   * @param name the name by which `output` refers to the rendered file
    */
   readonly explain?: (output: string, name: string) => ImportDifference[]
   readonly pools?: ReadonlyMap<string, ImportedSettings>

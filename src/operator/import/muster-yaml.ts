@@ -8,7 +8,7 @@ export interface YamlOptions {
   readonly path: string
   /** The file's present text. Undefined if there is none. */
   readonly text: string | undefined
-  /** The ring key for a new file, if there is no `key`. */
+  /** The ring key to write into a new file. It is used only if the option `key` is not set. */
   readonly newKey: string
   /** The ring key of the hosts in `join`. */
   readonly key?: string | undefined

@@ -27,7 +27,7 @@ interface CommandDeps extends NameDeps {
 
 interface ScaleRequest {
   readonly service: string
-  /** Undefined: `--auto`. */
+  /** The replica count to set. Undefined for `muster scale NAME --auto`. */
   readonly number?: number | undefined
   readonly force?: boolean | undefined
   readonly reason?: string | undefined

@@ -1,7 +1,7 @@
 /** The number of replicas that the traffic of a pool needs, with its reason. */
 export interface Demand {
   readonly pool: string
-  /** Undefined if a command runs the replicas (`balancer.pools.NAME.scale`). */
+  /** The service that is scaled. Undefined if the pool has its own `balancer.pools.NAME.scale`. */
   readonly service?: string | undefined
   readonly min: number
   readonly max: number
@@ -23,8 +23,8 @@ export interface Demand {
 /** The reason for the value of `wanted`. */
 export type DemandReason =
   /**
-   * `wanted` is `need`, rounded up. It can stay one higher while `need` is less than 5 % below a whole
-   * number. For example, a `need` of 2.9 keeps 4 replicas.
+   * `wanted` is `need`, rounded up. But `wanted` falls only when `need` is 5 % below the lower number.
+   * For example, a `need` of 2.9 keeps 4 replicas, and a `need` of 2.8 lets them fall to 3.
    */
   | { readonly code: 'traffic' }
   /** `min` and `max` are equal. */
@@ -52,7 +52,8 @@ export type DemandAlert =
   /** Requests wait, and `max` replicas serve. */
   | 'at-max'
   /**
-   * Requests wait while the processors idle, and there is no `concurrency`. So the number does not rise.
+   * Requests wait, but the CPUs are idle. The replica count does not rise, because the setting
+   * `concurrency` is missing.
    */
   | 'needs-concurrency'
   /** The replicas are full, and more of them have not helped. Something behind them may be slow. */

@@ -5,7 +5,7 @@ import type { Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Demand } from './demand.ts'
 import { type ScaleReason, toSentence } from './sentences.ts'
 
-/** The replicas of one service, or of one pool whose replicas a command runs. */
+/** The replicas of one service, or of one pool that has its own `scale` setting. */
 export interface Replicas {
   readonly name: string
   /** The pool that sends requests to the replicas. Undefined for a worker, which has no pool. */
@@ -17,7 +17,7 @@ export interface Replicas {
   readonly why: ScaleReason
   readonly serving: number
   readonly starting: number
-  /** The alive hosts of the service, by name. Empty if a command runs the replicas. */
+  /** The alive hosts of the service, sorted by name. Empty for a pool with its own `scale`. */
   readonly hosts: readonly ReplicaHost[]
   /** The hosts that have failed, with the local replicas that they announced last. */
   readonly lostHosts: readonly ReplicaHost[]
@@ -29,7 +29,7 @@ export interface Replicas {
 
 export interface ReplicaHost extends LocalReplicas {
   readonly name: string
-  /** The error message of the container engine or of a replica that explains `unschedulable`. */
+  /** Explains `unschedulable`. It is an error message from the container engine or from a replica. */
   readonly detail?: string | undefined
 }
 

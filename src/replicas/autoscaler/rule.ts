@@ -45,7 +45,7 @@ export interface Second {
   readonly cpu: number | undefined
   /** The time that the serving replicas have waited for a CPU, in the same unit as `cpu`. Default 0. */
   readonly cpuWait?: number
-  /** True if the replicas wait for a CPU on every host that has capacity for another replica. */
+  /** True if all hosts that could start another replica are busy: their replicas wait for a CPU. */
   readonly areHostsBusy?: boolean
   readonly isDeploying?: boolean
 }
@@ -109,7 +109,9 @@ interface Trial {
   /** The good answers per second before the trial added replicas. */
   good: number
   seconds: number
-  /** The seconds for which the doubled replicas have served without enough gain in good answers. */
+  /**
+   * Counts the seconds in which the replicas were doubled, but the good answers had not grown enough.
+   */
   secondsInVain: number
 }
 
@@ -188,7 +190,7 @@ export class ScalingRule {
   }
 
   /**
-   * True if the arriving requests would need at least half of the wanted replicas, had they succeeded.
+   * True if the arriving requests, including those that fail, need at least half of the wanted replicas.
    * Only then do failures count as an outage. So a few errors do not prevent scaling down.
    */
   #wouldNeedHalf({ arrived }: Sample): boolean {

@@ -71,8 +71,9 @@ export type ScalingAlert =
   | WorkloadAlert
   | OrchestratorAlert
   /**
-   * The pool has more than one `scale` setting. The `services` all get the replica count of the service
-   * `first`. If `first` is undefined, they get the count from the pool's own `scale`.
+   * The pool has more than one `scale` setting.
+   * - If `first` names a service, all `services` get the same replica count as that service.
+   * - If `first` is undefined, they get the count from the pool's own `scale`.
    */
   | {
       readonly code: 'scale-conflict'

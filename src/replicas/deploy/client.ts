@@ -41,7 +41,7 @@ export function askThrough(socket: string, node: string | undefined): DeployTarg
     apiRequest(socket, endpoint, ...([{ ...(request as object), node }, signal] as never))
 }
 
-/** Maximum time without an answer of an agent, or in one of the states in `WAITING`. */
+/** A wait times out if the agent does not answer, or a rollout stays in `WAITING`, for this long. */
 export const STALL_TIMEOUT_MS = 60_000
 const ROLLOUT_POLL_MS = 500
 const RELEASE_POLL_MS = 250
@@ -54,10 +54,10 @@ const RELEASE_POLL_MS = 250
 const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'silent']
 
 /**
- * Waits until a service's new instance takes traffic, or has failed. The replacement goes on without
- * the caller, so the host's agent may restart meanwhile.
- * @param signal ends the wait. Then the state of the result is `running`
- * @param onProgress gets each new sentence about what is still missing
+ * Waits until a service's new instance takes traffic, or has failed. The host's agent may restart
+ * meanwhile, because the replacement does not depend on this call.
+ * @param signal ends the wait early. The result then has the state `running`
+ * @param onProgress is called with each new progress message
  */
 export async function waitForRollout(
   target: DeployTarget,

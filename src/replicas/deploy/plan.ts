@@ -13,7 +13,7 @@ export type DeployRequest = RequestOf<'POST /v1/deploy'>
  * The steps of a deploy: first the release command, then one canary replica, then the hosts in groups.
  */
 export interface DeployPlan {
-  /** The host that runs the service's command `release`. Undefined: none runs. */
+  /** The host that runs the `release` command. Undefined if there is none, or the operator skips it. */
   readonly releaseHost: string | undefined
   /** True if the service has a `release` command, even if the operator skips it. */
   readonly hasRelease: boolean
@@ -43,7 +43,7 @@ export interface DeployPlan {
 export interface LostHost {
   readonly node: string
   readonly pool: string
-  /** True if only its agent has failed, so that a balancer still sends requests. */
+  /** True if a balancer still sends requests to the host, because only the host's agent has failed. */
   readonly isServing: boolean
 }
 
@@ -56,9 +56,9 @@ interface ObservedRing {
 const WATCH_MS = 10_000
 
 /**
- * Asks all alive members for their services. A host without a pool need not answer: it is a balancer or
- * a plain Serf agent.
- * @throws the error of a host that does not answer, if that host has a pool or the tag `scale.<service>`
+ * Asks all alive members for their services. Only hosts with a pool or with the tag `scale.<service>`
+ * must answer. The other members are balancers or plain Serf agents.
+ * @throws the request's error if a host must answer, but does not
  */
 export async function observeRing(
   hosts: DeployHosts,

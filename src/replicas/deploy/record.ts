@@ -62,7 +62,7 @@ export class DeployRecord {
 
   /**
    * Returns the state of the deploy, and its new events.
-   * @param after the number of events that the caller has already seen. Default: all
+   * @param after the number of events that the caller has already seen. Without it, no event is returned
    */
   report(after = this.#count): DeployReport {
     const first = Math.max(0, this.#events.length - (this.#count - after))

@@ -20,8 +20,8 @@ interface Deploy {
 /** A deploy reports each second. After this time without a report, it counts as over. */
 const SILENCE_MS = 8_000
 /**
- * The maximum number of remembered deploys, including finished deploys. These are kept so that a late
- * report cannot start them again, or lose a request to stop.
+ * The maximum number of remembered deploys, including finished ones. Finished deploys are kept for late
+ * reports. Otherwise such a report would look like a new deploy, and a request to stop would be lost.
  */
 const DEPLOYS_MAX = 32
 

@@ -33,8 +33,8 @@ interface RunDeps {
    */
   readonly interrupt: AbortSignal
   /**
-   * Aborted when the agent stops. Unlike with `interrupt`, a release command keeps running, and the
-   * deploy waits for nothing.
+   * Aborted when the agent stops. The deploy then ends without waiting. A running release command keeps
+   * running: only `interrupt` stops it.
    */
   readonly agentStop: AbortSignal
 }
@@ -127,9 +127,9 @@ export class DeployRun {
   }
 
   /**
-   * Evens out the replicas between hosts. An updated host with too few replicas starts another replica,
-   * so that another host drains an old one. If the host with too few is not updated yet, it is deployed
-   * next.
+   * Evens out the replicas between hosts. It looks for a host with too few replicas.
+   * - If that host is updated, it starts a replica, so that another host drains an old one.
+   * - If that host is not updated yet, the deploy updates it next.
    */
   async #evenOut(): Promise<void> {
     const { clock, record, reporter } = this.#deps

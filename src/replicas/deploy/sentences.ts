@@ -7,7 +7,11 @@ import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sent
 /** The stage that the replacement of a service has reached. */
 export type Rollout =
   | Extract<DrainAlert, { readonly code: 'budget-waits' }>
-  /** The outdated instance still runs, and waits for another service of this host. */
+  /**
+   * The outdated instance still runs.
+   * - `rollout-waits`: it may not stop yet.
+   * - `rollout-stopping`: it is stopping.
+   */
   | { readonly code: 'rollout-waits' | 'rollout-stopping' }
   /**
    * The outdated instance has open requests. With `rollout-long-requests`, it also accepts new requests,

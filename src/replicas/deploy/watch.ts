@@ -22,11 +22,11 @@ const REPLACED =
   'the new instance was replaced during the watch, for example because of errors or a hang. To see why: muster history'
 
 /**
- * Watches a new version. It must not crash, be ejected or replaced, or answer many more errors than the
- * other servers.
- * @param before the outcome of its restart
+ * Watches a new version. The version is bad if its instance crashes, is ejected or is replaced. It is
+ * also bad if it answers with many more errors than the other servers.
+ * @param before the outcome of the restart that has started the new version
  * @param signal ends the watch early
- * @returns the last outcome, and a sentence if the version is bad although it runs
+ * @returns the last outcome. `problem` is set if the version runs, but is bad
  */
 export async function watchNewVersion(
   target: DeployTarget,

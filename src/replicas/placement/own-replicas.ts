@@ -8,8 +8,8 @@ import type { OwnService, Replica } from './world.ts'
  */
 const BAR = { minMs: 20_000, maxMs: 160_000 }
 /**
- * The probation after the backoff `BAR` has ended. For this long, the host is the last choice for new
- * replicas. Otherwise replicas would move back to it at once.
+ * After a host's backoff (`BAR`) has ended, the host is the last choice for new replicas for this long.
+ * Otherwise replicas would move back to it at once.
  */
 const PROBATION_MS = 300_000
 /** A replica that serves for this long shows that starts work again. */

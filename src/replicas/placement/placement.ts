@@ -34,7 +34,7 @@ export class Placement {
   readonly #liveness = new PeerLiveness()
   readonly #returns = new Returns()
   #knownHosts = new Map<string, number>()
-  /** Undefined from the boot to the first contact. */
+  /** The time at which the wait after the boot ends. Undefined until this host sees an alive member. */
   #settledAtMs: number | undefined
   #wokeAtMs = -Infinity
   #lastAskId = 0
@@ -134,9 +134,9 @@ export class Placement {
   }
 
   /**
-   * Returns how many replicas this host may start. There is a limit only if it has lost most other
-   * hosts. Then this host is probably the one that is cut off, so it runs at most twice its usual load.
-   * Services without any replica have priority.
+   * Returns how many replicas this host may start. Normally there is no limit. But a host that has lost
+   * most other hosts is probably cut off itself. It may run at most twice its usual number of replicas,
+   * and services without any replica have priority.
    */
   #startsMax(own: OwnService, { world, pass }: Situation): number {
     const knownHostsOf = ({ name }: OwnService) => this.#knownHosts.get(name) ?? 1

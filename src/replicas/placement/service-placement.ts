@@ -22,13 +22,13 @@ const CALM_MS = 5_000
  */
 const URGENT_CALM_MS = 300
 /**
- * The wait before a host that was out of memory announces capacity again, if just one more replica fits.
- * Free memory changes all the time, so the announcement would flap.
+ * A host that was out of memory waits this long before it announces capacity for a single replica.
+ * Otherwise the announcement would flap, because free memory changes all the time.
  */
 const MEMORY_CALM_MS = 30_000
 /**
- * The extra time after `startMsMax` before other hosts stop counting a host's starting replicas. Usually
- * that host reports the failed start itself, but it may hang.
+ * Other hosts stop counting a host's starting replicas after `startMsMax` plus this time. Usually a host
+ * reports a failed start itself, but the host may hang.
  */
 const START_GRACE_MS = 10_000
 
@@ -256,9 +256,10 @@ export class ServicePlacement {
   }
 
   /**
-   * True if a replica may move to this host now, to even out the hosts. A worker never moves
-   * automatically, because stopping it could abort a job. A host receives only one replica at a time,
-   * over all services. That limit does not apply if a single host runs all replicas.
+   * True if a replica may move to this host now, to even out the hosts.
+   * - A worker never moves automatically, because stopping it could abort a job.
+   * - No replica moves here while this host starts a replica of any service. The exception: a single
+   *   host runs all replicas.
    */
   #mayMove({ hosts, self, pass }: PlacementView, world: World): boolean {
     const isVetoed = hosts.some(
@@ -274,7 +275,8 @@ export class ServicePlacement {
 }
 
 /**
- * Returns how many replicas the ring still lacks, apart from this host's starting and failed replicas.
+ * Returns how many replicas the ring still lacks. This host's starting and failed replicas count as
+ * lacking.
  */
 function openPlaces({ hosts, self, desired }: PlacementView): number {
   const rank = leaveRankOf(self.local)
@@ -286,7 +288,8 @@ function openPlaces({ hosts, self, desired }: PlacementView): number {
 /**
  * Returns how many failed replicas this host stops. A failed replica normally stays until its
  * replacement serves: the supervisor keeps restarting it, and it may serve between crashes. If the
- * replacement fails too, both are stopped for the next start. So failed replicas do not pile up.
+ * replacement fails too, both are stopped before the next replica starts. So failed replicas do not pile
+ * up.
  */
 function failedToStop(view: PlacementView): number {
   const { hosts, self } = view

@@ -4,8 +4,8 @@ import type { ReplicaCause } from './world.ts'
 import type { PlacementView } from './view.ts'
 
 /**
- * The delay before missing replicas start. Gossip arrives in bursts. After this delay, all hosts see the
- * same state and reach the same decision.
+ * The delay before missing replicas start. It lets a burst of gossip end, so that all hosts see the same
+ * state and reach the same decision.
  */
 const START_DELAY_MS = 300
 /**
@@ -84,8 +84,10 @@ export class Shortage {
 }
 
 /**
- * Distributes the missing replicas over the hosts with capacity. If there are none, uses the hosts whose
- * starts have failed lately. Outdated hosts are the last choice.
+ * Distributes the missing replicas. It uses the first of these groups that can start one:
+ * - hosts with capacity,
+ * - hosts whose starts have failed lately,
+ * - outdated hosts.
  */
 function deal(
   { service, hosts, desired }: PlacementView,

@@ -30,8 +30,8 @@ export interface OwnService
   /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
   readonly took?: number
   /**
-   * True while a deploy's new version is not proved, also after a failed deploy. Replicas must not move
-   * then, because a move could replace a good version by an unproved version.
+   * True while a deploy's new version is not proved. It stays true after a failed deploy. Replicas must
+   * not move then, because a move could replace a good version by an unproved version.
    */
   readonly isDeploying?: boolean
   /** The replica count from `muster scale`. It takes priority over `min`, `max` and the traffic. */

@@ -34,8 +34,8 @@ const MIB = 2 ** 20
  */
 const UNKNOWN_BYTES = 256 * MIB
 /**
- * If no host runs a replica, this much free memory is enough to try one. The measured size of a replica
- * is ignored then, because an old measurement can be wrong.
+ * If no host runs a replica, a host with this much free memory may try to start one. The measured size
+ * of a replica is ignored then, because an old measurement can be wrong.
  */
 const FIRST_BYTES = 64 * MIB
 /** The part of the memory that stays free for the system, and for replicas that grow. */

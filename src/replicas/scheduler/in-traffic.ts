@@ -11,8 +11,8 @@ import { memberOf } from '../../balancer/pool/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 
 /**
- * A balancer that does not answer blocks a drain for at most this long. Silent hosts have the same
- * limit.
+ * If a balancer does not answer, a drain waits for it at most this long. A drain waits equally long for
+ * a host that does not answer.
  */
 const SILENT_MS_MAX = 10_000
 const ANSWER_MS_MAX = 1_000
@@ -33,7 +33,9 @@ interface InTrafficDeps {
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 
-/** Counts the replicas of other hosts that this host may rely on. */
+/**
+ * Counts the replicas of other hosts that get traffic. Before a drain, this host relies only on those.
+ */
 export class InTraffic {
   readonly #deps: InTrafficDeps
   /** The balancers that did not answer the last time, and since when. */

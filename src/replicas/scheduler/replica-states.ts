@@ -14,7 +14,7 @@ const FAILURES_MAX = 3
  */
 const UNREACHABLE_MS = 10_000
 /**
- * The time for which a new replica waits until all balancers use it. Afterwards, one balancer is enough.
+ * A new replica counts as in traffic when all balancers use it. After this time, one balancer is enough.
  */
 const ALL_BALANCERS_MS = 3_000
 const ASK_PAUSE_MS_MIN = 50
@@ -44,7 +44,7 @@ export class ReplicaStates {
   readonly #ready = new Map<string, ReadyInstance>()
   /** The names of the replicas that have served. */
   readonly #served = new Set<string>()
-  /** True if a replica has failed although it is ready, because balancers do not reach it. */
+  /** True if a replica is ready, but counts as failed because the balancers cannot reach it. */
   isUnreachable = false
 
   constructor(deps: StatesDeps) {

@@ -5,8 +5,9 @@ const amount = z.number().min(0)
 const SavedService = z.object({
   name: z.string(),
   /**
-   * The number of the deploy whose version this host has. `complete` is the number of the last complete
-   * deploy.
+   * Two deploy numbers:
+   * - `took`: the deploy whose version this host has.
+   * - `complete`: the last complete deploy.
    */
   took: amount,
   complete: amount,

@@ -59,8 +59,8 @@ export class ScaledService {
   /** The memory of the largest replica at the last measurement. */
   #measuredBytes: number | undefined
   /**
-   * The memory of the largest replica that other serving hosts announce. Set only while this host has no
-   * replica to measure.
+   * The largest memory use of a replica, as announced by the other hosts with serving replicas. It is
+   * set only while this host has no measured replica of its own.
    */
   #heardBytes: number | undefined
   readonly version: OwnVersion
@@ -212,7 +212,7 @@ export class ScaledService {
   }
 }
 
-/** Returns the local replicas of the other alive hosts that can keep or take replicas of a service. */
+/** Returns the local replicas of a service on each other host that is alive and not drained. */
 export function stayingHosts(peers: readonly Peer[], service: string): LocalReplicas[] {
   return aliveHosts(peers, service).filter(({ isDrained }) => !isDrained)
 }

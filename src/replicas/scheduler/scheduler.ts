@@ -63,8 +63,7 @@ interface SchedulerDeps {
 
 /**
  * Asks a host for its current local replicas of a service. The request is the service's name. It is sent
- * as a Serf query, not over TLS. A short silence marks a host as dead, and a TLS handshake alone can
- * take that long.
+ * as a Serf query, because a TLS handshake can be too slow: a host counts as dead after a short silence.
  */
 const LOCAL_REPLICAS_CALL: Call<string, string> = {
   name: 'local-replicas',
@@ -243,9 +242,12 @@ export class Scheduler {
   }
 
   /**
-   * Hands this host's replicas over to other hosts, and starts no new replicas from now on. Resolves
-   * when all replicas are draining. Resolves earlier if no other host can take them, after the service's
-   * `ready.timeout`, or on abort. Never rejects.
+   * Hands this host's replicas over to other hosts, and starts no new replicas from now on. Never
+   * rejects. Resolves as soon as one of these is true:
+   * - all replicas are draining,
+   * - no other host can take them,
+   * - the service's `ready.timeout` has passed,
+   * - `signal` is aborted.
    */
   async handOver(signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps

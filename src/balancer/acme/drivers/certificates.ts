@@ -78,7 +78,10 @@ type UpdateHaproxy = (texts: ReadonlyMap<string, string>) => Promise<void>
 const PASS_INTERVAL_MS_MIN = 1_000
 const PASS_INTERVAL_MS_MAX = 30_000
 const SELF_CHECK_INTERVAL_MS = 10_000
-/** The longest time that orders wait for a balancer that does not answer. It may be ordering, too. */
+/**
+ * Orders wait at most this long for a balancer that does not answer. They wait because that balancer may
+ * be ordering the same certificate.
+ */
 const SILENCE_MS_MAX = 20_000
 const CA_BYTES_MAX = 2 ** 20
 const RECORDED_MAX = 1_000
@@ -103,14 +106,14 @@ export class Certificates {
   #others: ReadonlyMap<string, AcmeState> = new Map()
   /** Maps each other balancer to its clock offset and to the expiry times of its certificates. */
   readonly #lastKnown = new Map<string, LastKnown>()
-  /** The time since which orders wait for a balancer that does not answer (`clock.nowMs`). */
+  /** When orders began to wait for a balancer that does not answer (`clock.nowMs`). */
   #silentSinceMs: number | undefined
   #haveAllAnswered = true
   /** The ACME account of the previous balancer key. Set while its certificates are still in use. */
   #formerAccount: AcmeAccount | undefined
   /**
-   * The IDs of the certificate reads, copies and refusals that are already in the event log. Each pass
-   * repeats these actions, but they are logged only once.
+   * The IDs of the events that are already in the event log: a certificate was read, copied or refused.
+   * These events recur in each pass, but are logged only once.
    */
   readonly #recorded = new Set<string>()
   #silent: readonly string[] = []

@@ -12,7 +12,10 @@ export interface OrderRequest {
   readonly host: string
   readonly settings: AcmeSettings
   readonly account: AcmeAccount
-  /** The account of an earlier balancer key. It loses its right to order for `host`. */
+  /**
+   * The ACME account that was derived from an earlier balancer key. Its authorizations for `host` are
+   * deactivated, so that the old key cannot get more certificates.
+   */
   readonly formerAccount?: AcmeAccount | undefined
   /** The certificate that is to be replaced. */
   readonly replaces: Certificate | undefined
@@ -130,8 +133,8 @@ class Ordering {
   }
 
   /**
-   * Throws if the renewal is not yet due by the authority's clock. Then this host's clock is wrong, and
-   * each new certificate would seem to be due again.
+   * Throws if this host's clock is wrong: by the authority's clock, the renewal is not due yet. Without
+   * this check, each new certificate would seem to be due for renewal at once.
    */
   #checkClock(): void {
     const { replaces, settings } = this.#request

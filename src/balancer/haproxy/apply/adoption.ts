@@ -24,7 +24,10 @@ export interface FormerState {
   readonly loaded: Structure
   /** The servers of a running HAProxy, by `backend/server`. Undefined if no HAProxy runs. */
   readonly servers: ReadonlyMap<string, ObservedServer> | undefined
-  /** The servers that the former agent has saved if it used a user's template. Not validated yet. */
+  /**
+   * The former agent's saved servers, not validated yet. An agent saves its servers only if it uses a
+   * user's template.
+   */
   readonly savedServers: readonly unknown[] | undefined
 }
 
@@ -83,7 +86,10 @@ function adoptSaved({ table, layout, nowMs }: AdoptionContext, saved: unknown): 
   if (known === undefined || /^slot\d+$/.test(known.wanted.name)) table.adopt(server, nowMs)
 }
 
-/** Maps `backend/server` to the member's name, which is a comment at the end of the line. */
+/**
+ * Maps each `backend/server` in HAProxy's file to its member. The member's name is in a comment at the
+ * end of the `server` line.
+ */
 function membersIn(text: string): Map<string, string> {
   const members = new Map<string, string>()
   let backend = ''

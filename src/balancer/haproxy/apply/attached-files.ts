@@ -64,7 +64,9 @@ export class AttachedFiles {
     return { attachments: new Map([...hidden, ...withDigests(shown, loaded)]), wantedAttachments }
   }
 
-  /** Records that HAProxy has now loaded the `wantedAttachments` from `observe`, by runtime commands. */
+  /**
+   * Records that runtime commands have loaded these files into HAProxy. Pass the result of `observe`.
+   */
   setLoaded(wantedAttachments: Attachments): void {
     if (wantedAttachments.size > 0) this.#loaded = wantedAttachments // empty if no check was due
   }

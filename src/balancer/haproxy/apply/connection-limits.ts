@@ -15,8 +15,9 @@ export interface ServerTraffic extends Traffic {
   /** How often failed checks or connections have taken the server out. */
   readonly downs: number
   /**
-   * The server's counters in each backend of HAProxy that has it. `open` counts all its sessions. Two
-   * kinds of these sessions are not waiting for an answer: `long` (tunnels and streams) and `uploads`.
+   * The server's counters, with one entry for each HAProxy backend that contains the server. `open`
+   * counts all sessions. It includes `long` (tunnels and streams) and `uploads`, which do not wait for
+   * an answer.
    */
   readonly backends: readonly {
     readonly backend: string
@@ -33,14 +34,14 @@ export interface ServerTraffic extends Traffic {
 export interface ConnectionSample {
   readonly spanMs: number
   readonly servers: readonly ServerTraffic[]
-  /** `queued`: the requests that wait for a free server now. */
+  /** Maps each pool to the number of requests that now wait for a free server. */
   readonly pools: ReadonlyMap<string, { readonly queued: number }>
 }
 
-/** The sessions of a server that probably occupy no worker of the application, such as WebSockets. */
+/** Counts a server's sessions that probably need no worker of the application, such as WebSockets. */
 interface Unworked {
   readonly count: number
-  /** The number of further sessions of this kind that are expected before the next sample. */
+  /** How many more such sessions are expected before the next sample. */
   readonly expected: number
 }
 
@@ -48,7 +49,8 @@ interface Unworked {
 interface Overflow {
   readonly slots: number
   /**
-   * The server's answers a second when the limit was last raised. The next raise needs a higher rate.
+   * The server's rate of answers, per second, at the last raise of the limit. The next raise needs a
+   * higher rate.
    */
   readonly bestRate: number
   readonly ageMs: number
@@ -167,9 +169,10 @@ export class ConnectionLimits {
   }
 
   /**
-   * Returns how many requests a server may work on at once. Undefined if Muster sets no limit. That is
-   * always so in mode tcp, where HAProxy sees only connections. The limit in HAProxy's file then stays.
+   * Returns how many requests a server may work on at once.
    * @param name a pool, or `backend/server`
+   * @returns undefined if Muster sets no limit, so the limit in HAProxy's file applies. Muster never
+   * sets a limit in mode tcp, where HAProxy sees only connections
    */
   #slotsOf(name: string, settings: LimitSettings | undefined): number | undefined {
     if (settings?.mode !== 'http' || (settings.max_connections ?? 0) > HIGH_MAXCONN) return undefined
@@ -218,11 +221,11 @@ function serversToLimit(
 }
 
 /**
- * Returns a server's `Overflow` after a sample, or undefined if the server needs no such limit.
+ * Returns a server's temporary connection limit after a sample. Undefined if the server needs none.
  *
- * The listen backlog counts as full if failed connections have taken a busy server out, although it
- * still answers. The first limit is only an estimate. So the limit rises while requests wait in the
- * queue, as long as each raise brings more answers.
+ * A busy server gets this limit if it still answers, but failed connections have taken it out of
+ * traffic. That is the sign of a full listen backlog. The first limit is only an estimate. So the limit
+ * rises while requests wait in the queue, as long as each raise brings more answers.
  */
 function overflowAfter(
   before: Overflow | undefined,

@@ -81,8 +81,8 @@ export class Decisions {
   /** Servers that no longer belong to a pool. HAProxy may still have them. */
   readonly #removed = new Map<string, Readonly<Server>>()
   /**
-   * Maps `backend/server` to the `ip:port`s that members announce for it. Has only the servers to which
-   * the template has given another port, or no port.
+   * Maps `backend/server` to the `ip:port`s that members announce. A server is listed only if the
+   * template has changed or omitted its port.
    */
   readonly #endpointsByServer = new Map<string, readonly string[]>()
   #layout: Layout
@@ -185,7 +185,7 @@ export class Decisions {
     return new Set(leaving.map(({ wanted }) => wanted.ip))
   }
 
-  /** A new decision is needed, even if HAProxy has not changed. */
+  /** True if a new decision is needed, even if HAProxy has not changed. */
   get isDue(): boolean {
     return this.#isStale || this.needsStatistics.size > 0
   }
@@ -234,8 +234,8 @@ export class Decisions {
   }
 
   /**
-   * Returns the `ip:port`s that members announce for a server to which the template has given another
-   * port, or no port. Undefined for all other servers.
+   * Returns the `ip:port`s that members announce for this server. They differ from HAProxy's address if
+   * the template has changed or omitted the port. Otherwise returns undefined.
    * @param server such as `web/app-1`
    */
   endpointsOf(server: string): readonly string[] | undefined {

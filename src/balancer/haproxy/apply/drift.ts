@@ -25,7 +25,7 @@ export interface DriftReport {
 }
 
 interface ReviewedChange {
-  /** Muster's next change. It does not undo the foreign changes that stay. */
+  /** The change that Muster will apply next. It leaves the tolerated foreign changes in place. */
   readonly change: Change
   /**
    * True if Muster leaves a foreign change of HAProxy's file, or of the loaded configuration, in place.
@@ -45,15 +45,16 @@ const CONFIGURATION = "HAProxy's configuration"
 /** After this many restores in a row, Muster pauses restoring a subject, such as a server or a file. */
 const RESTORES_IN_A_ROW = 3
 /**
- * The count of restores in a row is reset after this time without a restore. If the subject has already
- * had a pause, the reset takes `PAUSE.maxMs` instead.
+ * Muster counts how often in a row it has restored a server or a file. The count is reset after this
+ * time without a restore. Once Muster has paused these restores, the time is `PAUSE.maxMs` instead.
  */
 const RESET_AFTER_MS = 60_000
 /**
- * The length of a pause in which Muster does not restore a subject. Each further pause is twice as long.
+ * If somebody changes a server or a file again and again, Muster stops restoring it for this long. Each
+ * further pause is twice as long.
  */
 const PAUSE = { minMs: 60_000, maxMs: 30 * 60_000 }
-/** The time between two reviews of changes that are kept. */
+/** How often Muster checks the foreign changes that it keeps because of `balancer.drift: adopt`. */
 const REVIEW_SPACING_MS = 10_000
 const SUBJECTS_MAX = 1024
 const REPORTS_MAX = 32
@@ -79,7 +80,8 @@ export class Drift {
   /** The recent restores of each subject. */
   readonly #restores = new Map<string, Restores>()
   /**
-   * Maps each subject with a kept foreign change to the state that Muster wanted for it (`targetOf`).
+   * The servers and files in which Muster keeps a foreign change. Each value is the state that Muster
+   * wanted instead (`targetOf`).
    */
   readonly #kept = new Map<string, string>()
 
@@ -126,7 +128,8 @@ export class Drift {
   }
 
   /**
-   * Stops keeping a foreign change if the wanted state or the policy has changed. Muster then undoes it.
+   * Ends the tolerance of a foreign change if Muster now wants another state, or if `balancer.drift` is
+   * no longer `adopt`. Muster then undoes that change.
    */
   #forgetOldTargets(planned: Change, policy: Policy): void {
     for (const [subject, target] of this.#kept) {
@@ -204,8 +207,9 @@ function urgentSubjects(plan: Plan): Set<string> {
 }
 
 /**
- * Removes the commands for these subjects. Keeps commands that take a server out of traffic, and
- * all commands for a server that gets another address.
+ * Removes the commands for these servers and files from a change. Two kinds of commands stay:
+ * - commands that take a server out of traffic
+ * - all commands for a server that gets another address
  */
 function withoutCommandsFor(change: Change, subjects: ReadonlySet<string>): Change {
   const { plan } = change

@@ -56,7 +56,8 @@ export class FileRepair {
   }
 
   /**
-   * Writes the first file that HAProxy accepts. Rendering may fail, so each file is a function.
+   * Tries `files` in order, and writes the first one that HAProxy accepts.
+   * @param files functions that render the texts. If one throws, the next one is tried
    */
   async #useFirstAccepted(
     files: readonly (() => string | undefined)[],

@@ -23,8 +23,8 @@ interface PassLoopDeps {
 const PASS_AT_LEAST_EVERY_MS = 1_000
 const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
- * After this many failed passes, Muster considers HAProxy down. Fewer passes fail during a normal
- * restart (0.6 s).
+ * After this many failed passes, Muster considers HAProxy down. A normal restart (0.6 s) is too short to
+ * reach this number.
  */
 const FAILURES_UNTIL_DOWN = 5
 

@@ -4,13 +4,13 @@ import type { Change } from '../plan/change.ts'
 
 /** An event that has led to a pass. The receipt lists it. */
 export interface PassCause {
-  /** For example `member-update`, `muster apply` or `found changed by somebody else`. */
+  /** The event, for example `member-update`, `muster apply` or `found changed by somebody else`. */
   readonly what: string
   /** The member that has changed. */
   readonly member?: string
   /** The node that saw the change. */
   readonly seenBy?: string
-  /** The changed setting, or what a rollback has restored: `generation 3`. */
+  /** The setting that has changed. For a rollback, the restored generation, such as `generation 3`. */
   readonly configuration?: string
 }
 
@@ -21,7 +21,7 @@ interface StateAndWeight {
 
 interface ServerChange {
   readonly pool: string
-  /** The member's name, never a slot's. */
+  /** The name of the server's member, such as `web-1`. It is never a slot name, such as `slot1`. */
   readonly server: string
   /** `ip:port`. */
   readonly address: string
@@ -34,7 +34,7 @@ interface ServerChange {
 
 /** The actor and the events behind a change, for its receipt. */
 export interface Author {
-  /** `muster` itself, or who asked for the change: `operator`, `SIGHUP`, `watch`. */
+  /** The author of the change: `muster` itself, `operator`, `SIGHUP` or `watch`. */
   readonly actor: string
   readonly causes: readonly PassCause[]
 }

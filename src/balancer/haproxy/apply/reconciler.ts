@@ -83,7 +83,7 @@ const NEVER = Number.POSITIVE_INFINITY
  */
 const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
 const RELOAD_SPACING_MS = 1_000
-/** The shortest time between two reloads that an unknown reply causes. */
+/** Muster reloads HAProxy after an `UnknownReplyError`, but at most once in this time. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
 const NOT_RUNNING = 'HAProxy does not run: it will start with this file'
 const OLD_FILE_AT_RESTART =
@@ -121,7 +121,7 @@ export class Reconciler {
    * True if all decisions have been applied to HAProxy. If nothing changes, the next pass only observes.
    */
   #isAllApplied = false
-  /** The last completed change, to tell whether somebody else has changed HAProxy since. */
+  /** Muster's last completed change. It is used to detect later changes by somebody else. */
   #lastCompleted: Pick<Change, 'text' | 'servers'> | undefined
   /** The configuration that HAProxy refused, and when to try it again. */
   #refused: { readonly config: Structure; readonly retryAtMs: number } | undefined
@@ -159,7 +159,10 @@ export class Reconciler {
     return this.decisions.sample(sample, this.#lastObserved?.servers) || hasNewLimits
   }
 
-  /** Takes over a former agent's state. Decides at once, because `renderFile` needs decisions. */
+  /**
+   * Takes over a former agent's state. Also decides the servers' states at once, because `renderFile`
+   * needs them.
+   */
   takeOver(former: FormerState): void {
     this.decisions.takeOver(former)
     const { servers } = this.decisions.decideWithoutObserving()
@@ -300,7 +303,8 @@ export class Reconciler {
   /**
    * Finds the causes of a planned change. If Muster's wanted state is the same as before, the plan only
    * corrects what somebody else has done.
-   * @returns `isAltered`: somebody else has changed HAProxy's servers or configuration
+   * @returns the `author` for the receipt, and `isAltered`, which is true if somebody else has changed
+   * HAProxy's servers or configuration
    */
   #originOf({ text, servers, removed, plan }: Change, hasNewWorker: boolean) {
     const last = this.#lastCompleted
@@ -419,9 +423,9 @@ export class Reconciler {
   }
 
   /**
-   * Tells whether a change alters HAProxy's file. It does not count if the only difference is the
-   * `disabled` that Muster adds to servers that are down. `file` has these additions, and `text` does
-   * not.
+   * Tells whether a change alters HAProxy's file. Muster marks servers that are down as `disabled`, and
+   * a difference only in these marks is ignored. `file` is the content with the marks, and `text` is the
+   * content without them.
    */
   #changesFile({ text, file }: Change, observed: Observation): boolean {
     if (observed.file === file) return false
@@ -463,7 +467,10 @@ export class Reconciler {
     this.problem ??= problem
   }
 
-  /** Like `AttachedFiles.setTexts`, with a receipt. @returns false if the change needs a reload */
+  /**
+   * Gives HAProxy new content for maps or certificates, and issues a receipt.
+   * @returns false if the change needs a reload
+   */
   async setFiles(texts: ReadonlyMap<string, string>, author: Author): Promise<boolean> {
     const commands = (await this.files.setTexts(texts))?.map(commandLine)
     this.commandCount += commands?.length ?? 0

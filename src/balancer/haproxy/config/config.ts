@@ -53,9 +53,9 @@ export interface WorkerUser {
 }
 
 /**
- * The number of retries after failed connections. They are safe, because the server has not seen the
- * request. HAProxy takes a server out after three failures, and until then `leastconn` prefers dead
- * servers. So this number is enough for ten servers that die together.
+ * The number of retries after failed connections. Such retries are safe, because the server has not seen
+ * the request. `leastconn` prefers a dead server until HAProxy takes it out, after three failures. So 30
+ * retries are enough for ten servers that die together.
  */
 const CONNECT_RETRIES = 30
 
@@ -93,13 +93,17 @@ export const HIGH_MAXCONN = 49_000
  */
 export const QUEUE_MAXCONN = 2_000_000_000
 export const ONLY_QUEUE_CONNECTIONS = QUEUE_MAXCONN / 2
-/** The size limit of a repeatable request: HAProxy's 15 KiB, less 1 KiB for the headers that it adds. */
+/**
+ * The size limit of a request that HAProxy can repeat. HAProxy has room for 15 KiB, and 1 KiB is
+ * reserved for the headers that HAProxy adds.
+ */
 export const REPEATABLE_BYTES_MAX = 14 * 1024
 
 /**
- * Returns how the agent itself probes a server: with the HTTP request of HAProxy's checks. If
- * the checks have no HTTP request, or use `expect`, HTTP/2, TLS or the PROXY protocol, the agent
- * only connects. Checks of a separate port (`check.port`) use none of these three protocols.
+ * Returns the probe that the agent itself sends to a server. Normally this is the HTTP request of
+ * HAProxy's checks. The agent only opens a TCP connection in these cases:
+ * - the checks have no HTTP request, or use `expect`
+ * - the pool uses HTTP/2, TLS or the PROXY protocol, and has no separate `check.port`
  */
 export function probeTargetOf(pool: PoolSettings | undefined, ip: string, port: number): ProbeTarget {
   const check = pool?.check
@@ -135,12 +139,12 @@ export function checkTimeoutOf({ check, mode, outliers }: PoolSettings): number 
 }
 
 /**
- * The timeout of checks in a pool with outlier detection. A check can wait behind the requests of a busy
- * server. Visitors do not wait longer than this either.
+ * The timeout of checks in a pool with outlier detection. It is long, because a check can wait behind
+ * the requests of a busy server. It need not be longer, because visitors give up by then.
  */
 const LATE_CHECK_MS = 30_000
 
-/** Returns false if the agent's probe may be less strict than HAProxy's checks. */
+/** True if the agent's own probe is sure to be as strict as HAProxy's checks. */
 export function probesLikeHaproxy(pool: PoolSettings | undefined): boolean {
   return pool === undefined || (pool.check.expect === null && speaksPlainHttp(pool))
 }
@@ -257,7 +261,10 @@ export function bindsOf(frontend: FrontendSettings, config: BalancerConfig): rea
   ].flatMap(line => [line, ...ipv6BindsOf(line, config)])
 }
 
-/** Returns `[::]:80 v6only` for `:80`, unless the user has written an IPv6 address with that port. */
+/**
+ * Returns the IPv6 counterpart of a `bind`: `[::]:80 v6only` for `:80`. Returns none if the user has
+ * already configured an IPv6 address with that port.
+ */
 function ipv6BindsOf(bind: string, { hasIpv6, frontends }: BalancerConfig): string[] {
   const [, port, parameters = ''] = /^\*?:(\d+)( .*)?$/.exec(bind) ?? []
   if (port === undefined || hasIpv6 !== true) return []

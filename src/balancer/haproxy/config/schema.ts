@@ -462,7 +462,10 @@ export type PoolSettings = BalancerSettings['pools'][string]
 
 const DEFAULT_POOL = 'web'
 
-/** Finds each pool's mode: its own, or else the mode of the first frontend with the pool. */
+/**
+ * Finds the mode of each pool. A pool without its own `mode` takes it from the first frontend that uses
+ * the pool and has a `mode`.
+ */
 function modesOf({ pools = {}, frontends = {} }: Given): Map<string, Mode> {
   const modes = new Map<string, Mode>()
   for (const [name, { mode: own }] of Object.entries(pools)) if (own !== undefined) modes.set(name, own)
@@ -528,7 +531,10 @@ function checkAddresses(
   }
 }
 
-/** The path `/` after the schema has removed the slash at its end. It fits every request. */
+/**
+ * The path `/`, which matches every request. It is empty here, because the schema removes a trailing
+ * slash.
+ */
 const ROOT = ''
 
 function completeFrontend(

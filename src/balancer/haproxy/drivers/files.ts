@@ -33,8 +33,8 @@ import {
 import { LUA_SCRIPT } from '../file/lua.ts'
 
 /**
- * The most bytes that are read of a file. A larger file is compared by this part, its size and its
- * mtime.
+ * The read limit for one file. For a larger file, Muster compares only these first bytes, the size and
+ * the mtime.
  */
 const BYTES_MAX = 4 << 20
 const CERTIFICATES_PER_DIRECTORY_MAX = 256
@@ -61,7 +61,10 @@ async function readReference({ kind, path }: Reference): Promise<[string, Attach
   }
 }
 
-/** Reads a directory's certificates, and its list of files, because a new file needs a reload. */
+/**
+ * Reads the certificates in a directory. Also records the list of file names, because HAProxy needs a
+ * reload when a file is added.
+ */
 async function readDirectory(path: string): Promise<[string, Attachment][]> {
   const names = (await readdir(path)).filter(name => !/\.(key|ocsp|sctl|issuer|dh)$/.test(name)).sort()
   const directory = path.replace(/\/+$/, '') // HAProxy shows the names without a second `/`

@@ -23,8 +23,9 @@ export interface ForwardLimits {
 export type ForwardResult = 'done' | 'unsent' | 'lost' | 'late'
 
 /**
- * The header between HAProxy and the `RequestQueue`, where requests wait for a server. In a request, it
- * has the pid of HAProxy's worker. In an answer, it makes HAProxy show its own 503 page.
+ * An HTTP header that only HAProxy and the `RequestQueue` exchange.
+ * - In a request, it contains the pid of HAProxy's worker.
+ * - In an answer, it makes HAProxy show its own 503 page.
  */
 export const WORKER_PID_HEADER = 'x-muster-queue'
 

@@ -321,8 +321,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Reads the loaded configuration: `<config>.loaded` if it names this worker, else HAProxy's
-   * file.
+   * Finds out which configuration this worker has loaded. Uses the saved copy `<config>.loaded` if that
+   * copy has the worker's pid. Otherwise uses HAProxy's file.
    */
   async #adoptWorker(workerPid: number): Promise<void> {
     const saved = await readIfThere(this.#loadedPath())
@@ -347,8 +347,8 @@ export class HaproxyControl {
   }
 
   /**
-   * Tells whether the worker listens on the admin socket. If it does not, an old worker may still answer
-   * there.
+   * True if the current worker's configuration has the admin socket. Trying the socket would not tell,
+   * because an old worker may still answer there.
    */
   #hasSocket(): boolean {
     const line = `stats socket ${this.#paths.admin}`

@@ -28,7 +28,7 @@ import { showProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 
 const TIMEOUT_MS = 2_000
-/** The timeout of queries for which clients wait. */
+/** The shorter timeout for urgent queries to HAProxy. A client may be waiting for the result. */
 const QUICK_TIMEOUT_MS = 1_000
 
 /** Reads all servers' checks and traffic in the current worker. @throws RuntimeSocketError */
@@ -81,8 +81,8 @@ export async function requestAges({ master }: Sockets, clock: Clock): Promise<Ma
 }
 
 /**
- * The visitors that may need an operator's attention: the one with most connections, and unlisted
- * proxies.
+ * The visitors that may need an operator's attention: the visitor with the most connections, and proxies
+ * that are missing in `trusted_proxies`.
  */
 export interface NotableVisitors {
   /** Defined while HAProxy is near its connection limit. `largest` is the visitor with the most connections. */
@@ -119,9 +119,9 @@ export function notableVisitors(sockets: Sockets, clock: Clock): Promise<Notable
 }
 
 /**
- * Counts the requests that still run on each endpoint.
- * @param also `ages`: finds their ages. For that, HAProxy has to list all sessions. `close`: ends the
- * requests of endpoints that are out of traffic
+ * Counts the requests that still run on each endpoint. The parameter `also` selects an extra step:
+ * - `ages`: finds the age of each request. For that, HAProxy has to list all sessions.
+ * - `close`: ends the requests of endpoints that are out of traffic.
  * @throws RuntimeSocketError
  */
 export type CountRequests = (
@@ -186,8 +186,8 @@ async function countInWorker(
 }
 
 /**
- * Closes the sessions of the servers in `requests`. In the current worker, only servers in maintenance
- * are affected, because a slot may already have a new server.
+ * Closes the sessions of the servers in `requests`. In the current worker, skips a server that is not in
+ * `maint`, because its slot may already belong to a new server.
  * @param states the servers of the current worker. Undefined for an old worker, whose slots never change
  */
 async function closeRequests(

@@ -62,7 +62,7 @@ export interface ServingPools {
    * HAProxy's current worker. If it is undefined, the queue cannot recognize requests from old workers.
    */
   readonly worker: { readonly pid: number; readonly ageMs: number } | undefined
-  /** Maps each of these pools to the `ip:port`s of its servers. Unix sockets are left out. */
+  /** Maps each pool in traffic to the `ip:port`s of its servers. Unix sockets are left out. */
   readonly pools: ReadonlyMap<string, readonly string[]>
 }
 
@@ -91,7 +91,8 @@ const OVERHEAD_BYTES = 16_384
 /** Size of the kernel's queue for new connections. If it is full, HAProxy uses up a retry. */
 const BACKLOG = 8_192
 /**
- * For this long after a reload, requests can come from old workers, which try dead servers first.
+ * For this long after a reload, a request without a worker's pid is assumed to come from an old worker.
+ * Such requests can arrive late, because an old worker first tries its dead servers.
  */
 const OLD_REQUESTS_MS = 15_000
 /** The pause between attempts to forward a request grows by this time, up to a second. */

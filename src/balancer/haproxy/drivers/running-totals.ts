@@ -35,8 +35,8 @@ const TIMEOUT_MS = 1_000
  */
 const LAST_REQUESTS_MS = 250
 /**
- * The number of old workers, the newest first, that are read with each sample. Still older workers have
- * only long streams left. So they take turns, one with each sample.
+ * Each sample reads the counters of this many old workers, the newest ones. It also reads one of the
+ * remaining workers, in turn. That is enough, because those workers have only long streams left.
  */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16

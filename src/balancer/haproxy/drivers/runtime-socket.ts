@@ -7,9 +7,10 @@ export interface RuntimeSession {
   /** True if a text of several lines, such as a certificate, can follow a command. */
   readonly takesPayload: boolean
   /**
-   * @param payload the text after a line that ends in `<<`
-   * @throws RuntimeSocketError if the connection ends, the reply takes too long, or `line` and
-   * `payload` are too long or contain a second command
+   * Sends one command, and returns HAProxy's reply.
+   * @param payload a text of several lines, such as a certificate. `line` must then end in `<<`
+   * @throws RuntimeSocketError if the connection ends, or the reply takes too long. Also if `line` or
+   * `payload` is too long, or contains a second command
    * @throws UnknownReplyError if there is a payload, but `takesPayload` is false
    */
   command(line: string, payload?: string): Promise<string>
@@ -29,7 +30,10 @@ const COMMAND_BYTES_MAX = 8_000
 const PROMPT = '\n> '
 /** The size limit of a payload: a little less than the 16 300 bytes that HAProxy takes. */
 const PAYLOAD_BYTES_MAX = 16_200
-/** The master's answer if the worker has ended, or has not loaded its file yet (since 3.1). */
+/**
+ * The master's answer if the worker has ended. Since HAProxy 3.1, the master also gives this answer
+ * while the worker has not loaded its file yet.
+ */
 const NO_WORKER = "Can't find the target PID"
 
 interface PendingReply {

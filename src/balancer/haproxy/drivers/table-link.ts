@@ -25,16 +25,17 @@ const TYPE_WITH_BODY = 128
 /** The size limit of a message. A real one must fit into HAProxy's buffer, which has 16 KiB by default. */
 const MESSAGE_BYTES_MAX = 2 ** 20
 /**
- * The delay until a new link requests a full resync. In this time both sides send their latest changes,
- * which older entries would otherwise overwrite.
+ * A new link waits this long before it requests a full resync. So both sides can first send their latest
+ * changes. Otherwise the resync would overwrite these changes with older entries.
  *
- * Each link needs a full resync. HAProxy itself requests one only in its first seconds, and at a reload
- * it forgets which entries it has not sent yet.
+ * Each link needs a full resync, because at a reload HAProxy forgets which entries it has not sent yet.
+ * HAProxy itself requests a resync only in its first seconds.
  */
 const RESYNC_AFTER_MS = 100
 /**
- * The link is closed if the other side sends nothing for this long. HAProxy sends a heartbeat after 3 s
- * of silence. But it does not notice a peer's missing heartbeats while it has entries to send.
+ * The agent closes a link if the other side sends nothing for this long. A live HAProxy sends a
+ * heartbeat after 3 s of silence. The agent must do this check, because HAProxy does not notice missing
+ * heartbeats while it has entries to send.
  */
 const SILENCE_MS_MAX = 4_000
 /**
@@ -45,9 +46,9 @@ const BATCH_PAUSE_MS = 5
 const BATCH_BYTES_MAX = 2 ** 18
 
 /**
- * Links the stick tables of the local HAProxy to those of another balancer.
- * @param remote a stream to the other agent, which calls this function, too. The link closes it at its
- * end
+ * Links the stick tables of the local HAProxy to those of another balancer. The agents on both sides
+ * call this function.
+ * @param remote a stream to the other agent. It is closed when the link ends
  */
 export function linkTables(
   remote: Duplex,

@@ -5,7 +5,7 @@
  * quotes in it. `visitors.ts` sets the host name and the id, and makes sure that they have no spaces.
  */
 
-/** The `log-format` with only the fields that Muster needs. It is enough for a user's template. */
+/** The minimal `log-format`, with only the fields that Muster needs. A user's template can use it. */
 export const BASIC_LOG_FORMAT = '%[date(0,ms)] %ci %HM %ST %Ta %ts %b %s %si:%sp %{+Q}HPO'
 export const ACCESS_LOG_FORMAT = `${BASIC_LOG_FORMAT} host=%[var(txn.muster_host)] id=%[var(txn.muster_id)] body=%Td grpc=%[var(txn.muster_grpc)]`
 
@@ -21,17 +21,17 @@ export interface AccessLine {
   /** The part of `durationMs` after the answer had begun. It is long for a download or a stream. */
   readonly bodyMs?: number | undefined
   /**
-   * The `grpc-status` (0 to 16) of a gRPC call whose response had no message. Otherwise undefined: the
-   * status is then in the trailers, which HAProxy cannot read.
+   * The `grpc-status` (0 to 16) of a gRPC call. It is known only if the response had no message. Other
+   * responses have the status in their trailers, which HAProxy cannot read.
    */
   readonly grpcStatus?: number | undefined
   /** HAProxy's termination state: why the request ended early. `--`: it did not. */
   readonly ending: string
-  /** For example `web.unsafe`. */
+  /** The name of HAProxy's backend, for example `web` or `web.unsafe`. */
   readonly backend: string
-  /** For example `slot1`, or `<NOSRV>`. */
+  /** The server's name in HAProxy, for example `slot1`. `<NOSRV>` if the request had no server. */
   readonly server: string
-  /** For example `10.0.0.7:3000`, or `-:-`. */
+  /** The server's address, for example `10.0.0.7:3000`. `-:-` if there is none. */
   readonly address: string
   /** The name in `Host`, in lower case and without the port. */
   readonly host?: string | undefined

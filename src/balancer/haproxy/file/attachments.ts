@@ -180,8 +180,8 @@ export function withDigests(shown: Attachments, lastRead: Attachments): Attachme
 }
 
 /**
- * Tells whether HAProxy's certificate comes from this file, by their fingerprints. HAProxy's copy may
- * have additional issuers (`issuers-chain-path`).
+ * Tells whether HAProxy has loaded a certificate from this file. It compares their fingerprints, and
+ * allows additional issuers in HAProxy's copy (`issuers-chain-path`).
  */
 function isLoadedFrom(running: Certificate, file: Certificate): boolean {
   const { fingerprint } = file

@@ -342,9 +342,9 @@ const UNSAFE = `
 {{/if}}`
 
 /**
- * An expression for the connection name, which gives each retry a new connection. HAProxy reuses an idle
- * connection only for an attempt with the same name. The first attempt of each request has the name 0.
- * Each retry has another multiple of the request's random number (`muster_own`).
+ * An expression that gives each retry a new connection to the server. It computes a connection name for
+ * each attempt, and HAProxy reuses an idle connection only if the names are equal. The first attempt of
+ * a request has the name 0. The retries have 1, 2, 3 … times the request's random number (`muster_own`).
  */
 const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),mul(txn.muster_own)'
 
@@ -352,9 +352,10 @@ const CONNECTION_NAME = 'var(txn.muster_try,-1),add(1),set-var(txn.muster_try),m
  * Settings for requests that may be repeated. Only the first attempt can use an idle connection.
  * Otherwise, all attempts could fail within 4 ms when a dying server closes its connections.
  *
- * HAProxy 3.2 takes the connection name from `pool-conn-name`, older versions from `sni`, which
- * has no other effect without TLS. With `serverOptions`, such as TLS, attempts
- * have no name, because HAProxy would also write it into the TLS handshake or the PROXY header.
+ * For this, each attempt gets a `CONNECTION_NAME`. HAProxy 3.2 reads it from `pool-conn-name`. Older
+ * versions read it from `sni`, which has no other effect without TLS. Pools with `serverOptions`, such
+ * as TLS, get no connection name, because HAProxy would also write it into the TLS handshake or the
+ * PROXY header.
  */
 const REPEATABLE = `
     retry-on {{retryOn}}

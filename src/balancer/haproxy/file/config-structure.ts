@@ -33,7 +33,9 @@ export interface ServerLine extends Inherited {
 export interface Section {
   /** For example `frontend www`. The second section titled `defaults` is `defaults (2)`. */
   readonly title: string
-  /** All lines that are not in `servers`, including those of `conditionalServers`. */
+  /**
+   * The section's lines, without the lines in `servers`. The lines of `conditionalServers` are included.
+   */
   readonly lines: readonly string[]
   /** The servers of a `backend` or `listen`. Commands can change them. */
   readonly servers: readonly ServerLine[]
@@ -72,11 +74,16 @@ interface Draft {
   readonly lines: string[]
   readonly servers: ServerLine[]
   readonly conditionalServers: ServerLine[]
-  /** The keys of dynamic cookies, with '' for a key inside an `.if`. */
+  /**
+   * The value of each `dynamic-cookie-key` line. A line inside an `.if` is stored as an empty string.
+   */
   readonly cookieKeys: string[]
   /** The settings that the next server line inherits. */
   inherited: Inherited
-  /** The part of the `LineCache` for this section and its inherited settings. */
+  /**
+   * The cached server lines of this section. The `LineCache` has one such map for each combination of
+   * section title and inherited settings.
+   */
   cache: Map<string, ServerLine>
 }
 
@@ -155,7 +162,11 @@ class Parser {
     return draft
   }
 
-  /** Returns what a section inherits. Without `from`, it inherits from the last `defaults`; `defaults` inherit nothing. */
+  /**
+   * Returns the settings that a section inherits. With `from NAME`, they come from that `defaults`
+   * section. Without `from`, they come from the last `defaults` section, unless the section is itself a
+   * `defaults`.
+   */
   #inheritedBy(words: readonly string[]): Inherited {
     const [keyword, name = ''] = words.slice(isNameless(words) ? 1 : 2) // after the section's name
     if (keyword === 'from') return this.#defaultsByName.get(name)?.inherited ?? NOTHING_INHERITED

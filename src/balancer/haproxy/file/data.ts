@@ -84,8 +84,9 @@ export function templateData(
       return members.map(({ name, host, ip }) => ({ name, host, ip }))
     },
     /**
-     * The servers of all pools, for simple templates that users had before Muster. `host` is the
-     * member's name, or `name:port` for its second endpoint, because HAProxy needs unique names.
+     * The servers of all pools in one list, for simple templates that were written before Muster. `host`
+     * is the member's name. A member's second server gets `name:port`, because HAProxy needs unique
+     * names.
      */
     get addresses() {
       return addressesOf(sorted(inUse.filter(isNotStatic)), staticServers)
@@ -176,9 +177,11 @@ function frontendData(
 
 /**
  * Returns the lines by which HAProxy answers ACME's HTTP-01 challenge (RFC 8555, section 8.3). The
- * answer is the token from the path, a dot, and the account's thumbprint. HAProxy also answers for names
- * under a wildcard. Otherwise any server of a pool could get certificates for these names. Challenges
- * for other host names are passed on, because they may be for certbot.
+ * answer is the token from the path, a dot, and the account's thumbprint.
+ *
+ * For a wildcard such as `*.shop.test`, HAProxy answers the challenges of all names below it. Otherwise
+ * any server of a pool could answer them, and get certificates for these names. Challenges for other
+ * host names go to the servers, because certbot may be waiting for them.
  */
 function challengeLines({ acme }: BalancerConfig): string[] {
   const hosts = [...(acme?.certificates.keys() ?? [])]
@@ -194,7 +197,7 @@ function challengeLines({ acme }: BalancerConfig): string[] {
 
 /**
  * Returns the dashboard's backend, and the rule that leads to it. The backend itself redirects plain
- * HTTP to HTTPS, so that a mistake in a template cannot expose the keys.
+ * HTTP to HTTPS. So a mistake in a template cannot make browsers send the dashboard's keys unencrypted.
  */
 function dashboardData(config: BalancerConfig) {
   const host = config.dashboardHost
@@ -294,7 +297,10 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
     timeoutServerMs: timeouts.server,
     timeoutQueueMs: timeouts.queue,
     maxconn: pool.max_connections,
-    /** True for `leastconn` without `maxconn`. HAProxy 3.2 can then leave a request in its queue. */
+    /**
+     * True for `leastconn` without `maxconn`. With this combination, a request can get stuck in the
+     * queue of HAProxy 3.2, so the built-in templates work around it.
+     */
     isUnlimitedLeastconn: pool.balance === 'leastconn' && !pool.max_connections,
     maxqueue: pool.max_queue,
     /** Options for each `server` line: TLS, HTTP/2, PROXY protocol. Empty, or begins with a space. */
@@ -417,9 +423,11 @@ const SLOT_IDS = 100_000
 const HASHED_IDS = 2 ** 20
 
 /**
- * Returns the base for the server ids of a pool's slots. With a stick table, each balancer has its own
- * range of ids. If the address in a shared entry is gone, HAProxy falls back to the server with the
- * entry's id. With the same ids on all balancers, one server would get all clients of a removed server.
+ * Returns the number at which the server ids of a pool's slots begin.
+ *
+ * If the pool has a stick table, each balancer gets its own range of ids. Balancers share the table's
+ * entries, and each entry has a server's address and id. If that address is gone, HAProxy uses the id.
+ * So with the same ids on all balancers, one server would get all clients of a removed server.
  */
 function firstSlotId({ node }: BalancerConfig, { sticky }: PoolSettings): number {
   const first = 100 // id 99 belongs to the server where requests wait

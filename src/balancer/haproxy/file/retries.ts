@@ -27,10 +27,11 @@ interface ProxySection extends Section {
 }
 
 /**
- * Finds the missing settings. In mode tcp, only `check` can be missing, because HAProxy cannot repeat
- * requests there. Drains lose no requests even without the settings. But when one of four servers was
- * killed at 1,000 requests a second, 522 of 14,000 requests failed without the settings, and none failed
- * with them.
+ * Finds the settings that HAProxy's file lacks to survive a server's crash without failed requests. In
+ * mode tcp, only `check` is needed, because HAProxy cannot repeat requests there.
+ *
+ * In a test, one of four servers was killed at 1,000 requests a second. Without the settings, 522 of
+ * 14,000 requests failed. With them, none failed. A drain loses no requests in either case.
  */
 export function missingSettings(
   structure: Structure,

@@ -1,7 +1,10 @@
 import { formatCount } from '../../../base/tools/index.ts'
 import type { Section, ServerLine, Structure } from './config-structure.ts'
 
-/** Describes differences that need a reload. If there are none, commands are enough. */
+/**
+ * Describes the differences between two configurations that need a reload. An empty result means that
+ * runtime commands can make the whole change.
+ */
 export function structuralDifferences(running: Structure, wanted: Structure): string[] {
   if (running === wanted) return []
   const before = new Map(running.map(section => [section.title, section]))

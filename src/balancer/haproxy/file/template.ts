@@ -135,7 +135,7 @@ const NO_BIND_LINE = {
   conditional: 'all bind lines depend on conditions (.if) that may be false',
 } as const
 
-/** The used fields of Handlebars' syntax tree. */
+/** A node of Handlebars' syntax tree. Only the fields that Muster reads are declared. */
 interface Node {
   readonly type: string
   readonly loc?: { readonly start: { readonly line: number } }
@@ -194,7 +194,10 @@ function namesIn(value: unknown): Names {
   return names
 }
 
-/** Lets a template use any key below a setting. The same setting can be a map in one pool, and null in another. */
+/**
+ * Returns the names of the settings, and accepts any key below each of them. Those keys cannot be
+ * checked, because the same setting can be a map in one pool and null in another.
+ */
 function settingsNames(settings: unknown): Names {
   return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
 }

@@ -97,8 +97,9 @@ export function targetLines(frontend: FrontendSettings, { extra }: BalancerConfi
 }
 
 /**
- * Headers from which applications take the visitor's address, the scheme, the host or the path. CGI,
- * WSGI and Rack read `_` as `-`, and PHP also `.`.
+ * Headers that tell an application the visitor's address, the scheme, the host or the path. The patterns
+ * also match `_` and `.` in place of `-`. CGI, WSGI and Rack treat `X_Real_IP` as `X-Real-IP`, and PHP
+ * does the same with `X.Real.IP`.
  */
 const PROXY_HEADERS = [
   'forwarded(-for)?',
@@ -117,9 +118,10 @@ const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
 const PROXIES_MAX = 3
 
 /**
- * Returns the lines that remove the proxy headers that a visitor can forge. They also set
- * `X-Forwarded-Proto`, `-Host` and `X-Request-Id`. Behind trusted proxies, `src` becomes the visitor's
- * address. `option forwardfor` then writes `X-Forwarded-For`.
+ * Returns the lines that replace proxy headers, because a visitor can forge them. The lines remove these
+ * headers, and set `X-Forwarded-Proto`, `X-Forwarded-Host` and `X-Request-Id`. Behind trusted proxies,
+ * they also set `src` to the visitor's address. `option forwardfor` then writes `src` into
+ * `X-Forwarded-For`.
  */
 export function forwardedLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]

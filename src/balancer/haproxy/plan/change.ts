@@ -52,7 +52,7 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
 export interface Change {
   /** The rendered template. */
   readonly text: string
-  /** The new content of HAProxy's file: `text`, but servers that are down are `disabled`. */
+  /** The new content of HAProxy's file. It is `text`, with `disabled` added to servers that are down. */
   readonly file: string
   readonly wanted: Wanted
   readonly plan: Plan
@@ -162,8 +162,8 @@ function commonTarget([first, ...others]: readonly ServerTarget[]): ServerTarget
 }
 
 /**
- * The fields of a `ServerTarget` that changes no setting. Even the address stays, because requests to it
- * may still run.
+ * Values for a `ServerTarget` that leave all settings of the server unchanged. The address stays, too,
+ * because requests to that address may still be running.
  */
 const SETTINGS_STAY = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
 
@@ -204,8 +204,10 @@ function targetOf(line: ServerLine, server: ServerOnLine): ServerTarget {
 }
 
 /**
- * Plans maintenance for removed servers that HAProxy still has, but the new file does not. If the
- * user wrote the server's line and its member has left, HAProxy's checks decide about it again.
+ * Adds targets for the servers that were removed from their pool, but that HAProxy still has.
+ * - If the new file lacks the server, it goes into maintenance.
+ * - If the server has a fixed line in the user's template, and its member has left, HAProxy's checks
+ *   decide whether it gets traffic.
  */
 function addRemoved(
   targets: Map<string, ServerTarget>,

@@ -245,14 +245,15 @@ interface Slot {
   /** `ip:port` of the server in the slot. Undefined if the slot is free. */
   occupant: string | undefined
   /**
-   * The last occupant. If it returns, it gets the same slot, cookie and place in the hash ring.
+   * The `ip:port` of the server that last had the slot. If that server returns, it gets the same slot,
+   * cookie and place in the hash ring.
    */
   lastOccupant: string | undefined
   /** The name of the member whose server is in the slot, or was there last. */
   member: string | undefined
   /**
-   * The order in which slots were released: 1 for the first, 2 for the next, 0 if never. The free slot
-   * with the lowest number is used first.
+   * Tells when the slot was released: 1 for the pool's first release, 2 for the next, and 0 for never.
+   * The free slot with the lowest `releaseNumber` is used first.
    */
   releaseNumber: number
 }
@@ -263,7 +264,10 @@ const FREE_SHARE_MIN = 0.25
 const SLOTS_BLOCK = 20
 /** A pool with this many servers gets fewer free slots, because each slot slows down every update. */
 const LARGE_POOL = 300
-/** A pool with this many servers gets even fewer free slots: enough for the surge of a rollout, which is a quarter. */
+/**
+ * From this many servers on, a pool gets the smallest reserve of free slots. The reserve is still enough
+ * for a rollout that starts 25% more servers.
+ */
 const HUGE_POOL = 1_000
 const HUGE_FREE_SHARE_MIN = 0.1
 

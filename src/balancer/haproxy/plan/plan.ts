@@ -31,8 +31,8 @@ export interface ServerTarget {
    */
   readonly admin: Admin | undefined
   /**
-   * If true, the server is marked as down when it leaves maintenance, until it passes a check. A server
-   * on a line of the user is also marked as down when its drain ends.
+   * If true, the server is marked as down when it leaves maintenance, until it passes a check. If the
+   * user wrote the server's line, the same happens at the end of a drain.
    */
   readonly startsDown?: boolean
   /** The owner of the server's line in the file. Undefined for a free slot. */

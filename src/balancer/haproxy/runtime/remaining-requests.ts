@@ -7,7 +7,9 @@ import { statisticsByServer, sessionsOn } from './statistics.ts'
 export interface RemainingRequests {
   /** Number of running and waiting requests and tunnels. */
   readonly sessions: number
-  /** The number of `sessions` of each `backend/server` that has or had the address. */
+  /**
+   * The count in `sessions`, split by `backend/server`. Includes servers that had the address before.
+   */
   readonly servers: ReadonlyMap<string, number>
   /**
    * The age of each request in ms, precise to a second. It includes the time for which the connection
@@ -26,8 +28,9 @@ export interface RemainingRequests {
 export type FormerServers = ReadonlyMap<string, readonly string[]>
 
 /**
- * Returns the `ip:port`s that members announce for a `backend/server` to which the template has given
- * another port, or no port. Undefined for all other servers.
+ * A user's template can give a member's server another port, or no port. For such a `backend/server`,
+ * this function returns each `ip:port` that the member really announces. It returns undefined for all
+ * other servers.
  */
 export type EndpointsOf = (server: string) => readonly string[] | undefined
 
@@ -41,11 +44,11 @@ export const NO_REQUESTS: RemainingRequests = {
 }
 
 /**
- * Counts the requests of one worker.
+ * Counts the unfinished requests of one HAProxy worker.
  * @param texts answers to `show servers state`, `show stat -1 4 -1` and, for ages, `show sess`
- * @param former the servers that had each endpoint before. They count only if no server outside
- * maintenance has the endpoint now. The state and `quietMs` of former servers are ignored, because these
- * servers may have another address now
+ * @param former the servers that had each endpoint before. They are used only if the endpoint now has no
+ * server, or only servers in maintenance. Their state and `quietMs` are ignored, because they may have
+ * another address now
  * @returns the requests to each endpoint, by `ip:port`
  */
 export function remainingRequests(

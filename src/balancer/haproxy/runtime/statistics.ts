@@ -4,8 +4,10 @@ import type { ObservedServer } from '../../pool/index.ts'
 export const SHOW_STATISTICS = 'show stat -1 4 -1'
 
 /**
- * The maximum number of servers that are queried one by one. A single query for all servers is faster if
- * more servers are needed. It is also faster if HAProxy has at most this many servers in total.
+ * The maximum number of servers that are queried one by one. One query for all servers is faster in two
+ * cases:
+ * - more than this many servers are needed
+ * - HAProxy has at most this many servers in total
  */
 const SINGLE_QUESTIONS_MAX = 200
 
@@ -85,7 +87,10 @@ function countersOf(row: StatRow) {
      * them.
      */
     unanswered: isHttp ? ended - answersIn(row) : 0,
-    /** Answers from a server or from HAProxy. A client that leaves can get a 400 that it never sees. */
+    /**
+     * Answers from a server or from HAProxy. This includes the 400 that HAProxy may count for a client
+     * that has already left.
+     */
     answers: isHttp ? answersIn(row) : ended,
     /** Requests whose client has left before the end of the answer. */
     clientAborts: isHttp ? count('cli_abrt') : 0,

@@ -107,9 +107,10 @@ class ConsulRegistry implements Registry {
   }
 
   /**
-   * Returns the entries, but prevents that a restart of Consul drains the whole pool. After a restart,
-   * all checks are critical until they have run. So while no instance is ready, the instances that were
-   * last in traffic get the state `lost` and stay, unless their check has really run and failed.
+   * Returns the entries, and keeps a restart of Consul from draining the whole pool. After a restart,
+   * all checks are critical until they have run. So while no instance is ready, the instances that last
+   * had traffic keep it, with the state `lost`. An instance whose check has really run and failed is not
+   * kept.
    */
   #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')

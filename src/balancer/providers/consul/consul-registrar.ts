@@ -30,8 +30,9 @@ const DELETE_AFTER = '1m'
  */
 const DRAIN_REASON = 'Muster drains it'
 /**
- * The key in `Meta` that stores the Consul address through which the entry was registered. Two addresses
- * may lead to the same Consul agent.
+ * A key in an entry's `Meta`. Its value is the Consul address through which the entry was registered.
+ * Two addresses may lead to the same Consul agent, so the cleanup of an old address needs this value to
+ * spare the current entries.
  */
 const VIA = 'muster-via'
 

@@ -50,7 +50,9 @@ import {
 
 /** The longest pause between two listings of the containers. A listing finds the changes that no event has reported. */
 const LOOK_AT_LEAST_EVERY_MS = 60_000
-/** The pause before the next listing while the engine does not answer, and after an event. */
+/**
+ * The pause before the containers are listed again, after an event or a failed request to the engine.
+ */
 const RETRY_MS = 1_000
 /** The first pause between listings while a container is not ready. It grows up to `UNREADY_MS_MAX`. */
 const UNREADY_MS_MIN = 100
@@ -216,7 +218,8 @@ export class ContainerWatcher {
   }
 
   /**
-   * Describes each container with labels: its routes, and why it gets no requests, if so.
+   * Describes each container that has labels, with its routes. If a container gets no requests, the
+   * description says why.
    * @param isForOthers true to describe the containers as the balancers of other hosts see them
    */
   containers(isForOthers = false): LabeledContainer[] {

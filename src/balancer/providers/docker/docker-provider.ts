@@ -5,9 +5,10 @@ import type { ContainerWatcher } from './container-watcher.ts'
 import type { OtherHosts } from './other-hosts.ts'
 
 /**
- * The provider for containers with labels that the tags of their host do not announce. These are the
- * containers that only this host can reach, and those that do not fit into the tags. The field `routes`
- * holds the routes of all containers on all hosts.
+ * The provider for labeled containers that are not in their host's tags. A container is not in the tags
+ * if only this host can reach it, or if the tags have no room for it.
+ *
+ * The field `routes` covers more: it holds the routes of all containers on all hosts.
  */
 export class DockerProvider implements Provider {
   readonly source = { provider: 'docker' }

@@ -59,8 +59,8 @@ export interface ContainerServer extends LabeledServer {
   /** True if other hosts can reach this server, too. */
   readonly isPublished: boolean
   /**
-   * The port inside the container. Set only if the labels wrongly name the host's side of a published
-   * port.
+   * The port that the labels should name. Set only if they name the wrong side of a published port. For
+   * example, it is 80 if the container has `-p 8080:80` and the labels name 8080.
    */
   readonly innerPort?: number | undefined
 }
@@ -68,7 +68,7 @@ export interface ContainerServer extends LabeledServer {
 /** The results of the agent's probes and health checks since a container has started. */
 export interface Run {
   readonly sinceMs: number
-  /** The pools whose port has answered. */
+  /** The names of the pools for which the container's port has answered a probe. */
   readonly answering: Set<string>
   /** Maps a pool to the error of its port's probe. Set only if the container takes long to start. */
   readonly silent: Map<string, string>
@@ -127,9 +127,9 @@ export function knownOf(
 }
 
 /**
- * Represents a Swarm service as a container whose routes are refused, so that the operator learns why
- * its labels have no effect. Returns undefined if the service has no routing labels apart from those
- * that its containers also have.
+ * Turns a Swarm service into a placeholder container whose routes are refused. Reports then tell the
+ * operator why the service's labels have no effect.
+ * @returns undefined if the service has no routing labels, or if its containers have the same labels
  */
 export function swarmServiceOf(
   name: string,
@@ -216,8 +216,8 @@ export function seenFromOutside(container: FoundContainer): FoundContainer {
 }
 
 /**
- * Describes a container for reports: each route and port in its labels, with the reason if it gets no
- * requests.
+ * Describes a container for reports. Lists the routes and ports that its labels name. If a port gets no
+ * requests, the description says why.
  * @param isForOthers true to describe the container as the balancers of other hosts see it
  */
 export function describe(

@@ -15,7 +15,7 @@ export class OtherHosts {
   readonly #log: Log
   readonly #changes: Listeners
   #told = new Map<string, HostContainers>()
-  /** Why members cannot be asked, by name. */
+  /** Maps a member's name to the reason why this balancer cannot ask it for its containers. */
   readonly #problems = new Map<string, ProviderAlert>()
 
   constructor(serf: Pick<GossipBackend, 'local' | 'members'>, path: string, log: Log) {

@@ -156,8 +156,8 @@ export class EtcdClient {
   }
 
   /**
-   * Returns the result in one line of a watch, or throws if etcd has ended the watch. Only the line
-   * shows that: etcd still answers 200, and keeps the stream open.
+   * Returns the result from one line of a watch's stream. Throws if the line says that etcd has ended
+   * the watch. There is no other sign of that end: the status is still 200, and the stream stays open.
    */
   #resultOf(line: z.output<typeof WatchLine>) {
     if ('result' in line && (!line.result.canceled || line.result.compact_revision)) return line.result

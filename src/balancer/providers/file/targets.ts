@@ -18,7 +18,7 @@ export interface Targets {
   readonly targets: readonly Target[]
   /** Says for each invalid target what is wrong with it. */
   readonly refused: readonly string[]
-  /** Names the labels without an effect. */
+  /** The labels that Muster ignores. */
   readonly ignored: readonly string[]
 }
 

@@ -46,10 +46,11 @@ interface Pinged {
 }
 
 /**
- * Pings agents directly, in the cases where gossip is not enough (docs/decisions/0021):
- * - A new member, until it answers, because its gossip could be replayed packets.
- * - A failed member, continuously, because only its agent's answer can bring its servers back.
- * - An agent in a container whose server is down, because the container may have ended.
+ * Pings other agents directly, in three cases where gossip is not enough (docs/decisions/0021):
+ * - A member is new. Its gossip could be replayed packets, so it is pinged until it answers.
+ * - A member has failed. It is pinged continuously, because only its answer can bring its servers back.
+ * - A member runs in a container, and its server is down. The ping shows whether the container has
+ *   ended.
  */
 export class MemberPings {
   readonly #deps: PingsDeps

@@ -16,12 +16,15 @@ const WITHDRAWN_PER_MEMBER_MAX = 64
 const LOGGED_MAX = 1024
 
 /**
- * The settings with the defaults for plain Serf members that have the tag `role=backend`: their pool,
- * and each pool's port.
+ * The settings that give a pool and a port to plain Serf members with the tag `role=backend`.
+ * `plain_pool` is their default pool, and `pools` has the default port of each pool.
  */
 type SerfBackendDefaults = Pick<BalancerSettings, 'plain_pool' | 'pools'>
 
-/** Returns the loopback address of this host's service on `port`, if the service listens only there. */
+/**
+ * Returns the loopback address of a service that runs on this host and listens only on loopback. Returns
+ * undefined for all other services.
+ */
 export type LoopbackOf = (member: string, port: number) => string | undefined
 
 /**

@@ -56,8 +56,9 @@ export class DeploymentWorkload implements Workload {
   }
 
   /**
-   * Reads the deployment's replicas, rollout and autoscaler. Fails if the agent may not list
-   * HorizontalPodAutoscalers, because Muster could otherwise work against one without knowing.
+   * Reads the deployment's replicas, rollout and autoscaler. Fails if the agent has no permission to
+   * list HorizontalPodAutoscalers. Otherwise Muster and an unseen autoscaler could both scale the
+   * deployment.
    */
   async observe(signal: AbortSignal): Promise<WorkloadState> {
     const deployment = await this.read(signal)

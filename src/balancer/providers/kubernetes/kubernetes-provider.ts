@@ -48,10 +48,11 @@ class KubernetesRegistry implements Registry {
   }
 
   /**
-   * Yields the service's endpoints after each change of its EndpointSlices. The Service object itself is
-   * not watched. It is read again with each new watch, and when the slices change their ports or are
-   * empty. That read also detects an API server that has lost its etcd, whose watches would just stay
-   * silent.
+   * Yields the service's endpoints after each change of its EndpointSlices.
+   *
+   * The Service object is not watched. It is read with each new watch, and when the slices change their
+   * ports or are empty. Reading it also shows whether the API server has lost its etcd. A watch would
+   * just stay silent in that case.
    */
   async *watch(signal: AbortSignal): AsyncGenerator<Entries> {
     let service: KubernetesService | undefined

@@ -5,10 +5,14 @@ import { hasTags } from '../instances.ts'
 import type { Workload, WorkloadState } from '../workload.ts'
 import { jobPath, type NomadApi } from './nomad-api.ts'
 
-/** The limit of jobs that one search for the service's job reads, and the pause between two searches. */
+/** A search for the service's job reads at most this many jobs. */
 const SEARCHED_JOBS_MAX = 50
+/** The pause between two searches. */
 const SEARCH_PAUSE_MS = 30_000
-/** The time limit for asking Nomad whether an empty list is intended. The list waits for it. */
+/**
+ * The time limit for asking Nomad whether a service was scaled to zero on purpose. An empty server list
+ * is delayed by up to this time.
+ */
 const LOOKUP_MS_MAX = 1_500
 const ENDED_DEPLOYMENTS = ['successful', 'failed', 'cancelled']
 

@@ -30,7 +30,7 @@ export const Task = z.object({
   Status: z.object({
     State: z.string(),
     Err: z.string().optional(),
-    /** The ports that are published with `mode=host`. Others are not here. */
+    /** Lists only the ports that are published with `mode=host`. */
     PortStatus: z
       .object({
         Ports: listOf(

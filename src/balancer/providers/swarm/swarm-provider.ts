@@ -139,8 +139,8 @@ class ServiceWatch {
   }
 
   /**
-   * Reads the Swarm nodes of these tasks. Skips a node that was ready, if its tasks still have the
-   * desired state `running`: Swarm would have changed that state if the node had gone down.
+   * Reads the Swarm nodes on which these tasks run. A ready node is not read again while its tasks have
+   * the desired state `running`. Swarm changes that state when a node goes down.
    */
   async #readNodesOf(tasks: readonly Task[]): Promise<void> {
     const isSure = (task: Task) =>

@@ -8,8 +8,10 @@ export type DrainOf = (server: WantedServer) => 'forced' | 'drained' | undefined
 
 /**
  * Chooses the servers of one pool that Traefik should use. Traefik has no drain state, so a draining
- * server is left out. Servers that are outdated, drained by an operator without force, or on a failed
- * member are used only if the pool has no better server.
+ * server is left out. These servers are used only if the pool has no better one:
+ * - outdated servers
+ * - servers that an operator has drained without force
+ * - servers on a failed member
  */
 export function chooseServers(servers: readonly WantedServer[], drainOf: DrainOf): WantedServer[] {
   const usable = servers.filter(

@@ -9,7 +9,9 @@ import { chooseServers, type DrainOf, toDocument } from './document.ts'
 
 /** The wait for the rest of the ring, after this node has met its first other member. */
 const SETTLE_MS = 2_000
-/** Maximum wait for the other members, and for the answers to their first pings. */
+/**
+ * The longest time that the first document waits for the other members to appear and to answer a ping.
+ */
 const RING_MS_MAX = { withJoinList: 20_000, without: 5_000 }
 /** If Traefik has not polled for this long, stopping services no longer wait for it. */
 const ABSENT_MS = 30_000

@@ -118,8 +118,9 @@ function sameAsks(own: ContainerFacts['labels'], ofImage: ContainerFacts['labels
 }
 
 /**
- * Removes the routes and servers that the schema of `muster.yaml` refuses, and adds a problem for each.
- * @param label the label that these problems name
+ * Checks routes and servers against the schema of `muster.yaml`. Removes the invalid ones, and adds a
+ * problem for each.
+ * @param label the label under which the new problems are reported
  */
 function valid(reading: ParsedLabels, label: string, earlier: readonly LabelProblem[]): ParsedLabels {
   const problems = [...earlier, ...reading.problems]

@@ -7,7 +7,7 @@ export interface ContainerFacts {
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   readonly env: Readonly<Record<string, string>>
-  /** The TCP ports that its image or `--expose` names, the lowest first. */
+  /** The container's exposed TCP ports, from its image or from `--expose`. The lowest is first. */
   readonly ports: readonly number[]
   /**
    * True if the container uses the host's network. Its port is then never guessed, because a guessed
@@ -31,7 +31,7 @@ export interface LabeledServer {
   readonly settings: object
 }
 
-/** Requests that a container asks for. */
+/** A route that a container's labels ask for. */
 export interface LabeledRoute extends Route {
   /**
    * The pool that gets the requests. If it is undefined, the route is blocked: this container cannot

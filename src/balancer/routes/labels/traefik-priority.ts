@@ -5,8 +5,8 @@ import { printable } from './read-container.ts'
 import type { LabeledRoute, LabelProblem, RankedRoute, ParsedLabels } from './reading.ts'
 
 /**
- * The limit of parts into which routers with a higher priority can split one route. Further parts get no
- * requests.
+ * Routers with a higher priority can split a route into parts. This is the maximum number of parts.
+ * Further parts get no requests.
  */
 const PARTS_MAX = 20
 
@@ -22,10 +22,10 @@ interface Container {
 }
 
 /**
- * Applies Traefik's router priorities to the routes of a host's containers. From each route, it removes
- * the requests that also match a router with a higher priority, and names that router in `problems`. A
- * balancer has no priorities: it chooses the most specific host name, then the longest path. With the
- * remaining routes, that gives the same result as in Traefik.
+ * Applies Traefik's router priorities to the routes of a host's containers. A balancer has no
+ * priorities: it chooses the most specific host name, then the longest path. To get Traefik's result,
+ * each route loses the requests that also match a router with a higher priority. `problems` names that
+ * router.
  */
 export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
   const all = containers.flatMap(({ name, reading, standstill }) =>
@@ -101,7 +101,7 @@ function outranks(rival: RankedRoute, own: RankedRoute): boolean {
   return competes && rival.priority > own.priority && rival.pool !== own.pool
 }
 
-/** True if a balancer could give `route` some requests that also fit `rival`. */
+/** True if `route` could take requests away from `rival` on a balancer. */
 function hides(route: LabeledRoute, rival: LabeledRoute): boolean {
   const [path, other] = [route.path ?? '', rival.path ?? '']
   if (coversPath(other, path)) return !leavesOut(rival, path)

@@ -24,8 +24,8 @@ const ROUTERS = 'traefik.http.routers.'
 const SERVICES = 'traefik.http.services.'
 const MIDDLEWARES = 'traefik.http.middlewares.'
 /**
- * Matches the usual names of Traefik's HTTP entry point. An entry point with an unusual name may be
- * meant for some clients only.
+ * Matches the usual names of Traefik's HTTP entry point. Other names are not matched, because such an
+ * entry point may be meant for some clients only.
  */
 const HTTP_ENTRY_POINT = /^(?:web|(?:web[-_]?)?(?:http|[iu]nsecured?))$/
 const HTTPS_ENTRY_POINT = /^(?:(?:web[-_]?)?https|(?:web|https?)[-_]?(?:secured?|ssl|tls))$/
@@ -45,8 +45,8 @@ const OF_VERSION_1 =
   /^traefik\.(?!http\.|tcp\.|udp\.)(?:[^.]+\.)?(?:frontend|backend|port|protocol|weight|domain)(?:\.|$)/
 
 /**
- * The Traefik labels that are safe to ignore. Any other unknown label below `traefik.http` makes Muster
- * refuse the container. Traefik, too, serves no router of such a container.
+ * The Traefik labels that are safe to ignore. Muster refuses a container that has any other unknown
+ * label below `traefik.http`. Traefik does the same: it ignores all routers of such a container.
  */
 const HARMLESS: Harmless = [
   [
@@ -65,7 +65,7 @@ const HARMLESS: Harmless = [
   [/^traefik\.(?!http\.)/, 'has no effect'],
 ]
 
-/** A router or service cannot be used as its labels want it. */
+/** Muster cannot set up a Traefik router or service as the labels describe it. */
 class LabelError extends Error {
   readonly label: string
   constructor(label: string, problem: string) {
@@ -157,7 +157,10 @@ function flagOf(text: string | undefined): boolean | undefined {
   return /^(?:0|f|false)$/i.test(text ?? '') ? false : undefined
 }
 
-/** Makes a pool for each service that has routes. All other routes get no pool. */
+/**
+ * Makes a pool for each Traefik service that has allowed routes. The remaining routes get no pool, so
+ * they are blocked.
+ */
 function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Router[]) {
   const allowed = allowedRoutes(routers)
   const sites = services.flatMap(service => {
@@ -184,10 +187,11 @@ function routeGroupsOf(services: readonly LabeledServer[], routers: readonly Rou
 }
 
 /**
- * Returns the routes of a container that are safe to use. If any router is refused, there are none.
- * Otherwise the requests for a refused route `/admin` would arrive through a route for the whole site.
- * The exception: each refused route is also served by an accepted HTTPS router, so Traefik does not
- * protect it either. An HTTP router does not prove that, because it often only redirects to HTTPS.
+ * Returns the routes of a container that are safe to use. One refused router makes all routes unsafe:
+ * requests for a refused route `/admin` would arrive through the route for the whole site.
+ *
+ * A refused router is harmless if accepted HTTPS routers serve all its routes, because then Traefik does
+ * not protect these routes either. An HTTP router is not enough: it often only redirects to HTTPS.
  */
 function allowedRoutes(routers: readonly Router[]): LabeledRoute[] {
   const allowed = routers.filter(({ refusal, isUnread }) => refusal === undefined && !isUnread)

@@ -113,7 +113,8 @@ export class SharedAddress {
   }
 
   /**
-   * Carries out a decision. Slow work goes on in the background, and asks for the next pass.
+   * Carries out the election's decision. Slow jobs run in the background, and trigger a pass when they
+   * end.
    * @param canWork false if programs or rights are missing
    */
   apply(wanted: WantedVip, facts: AddressFacts, canWork: boolean, nowMs: number): void {

@@ -44,7 +44,10 @@ export const keepalivedMemory = z.object({
 })
 export type KeepalivedMemory = z.output<typeof keepalivedMemory>
 
-/** The pauses before a restart, ms. The agent writes a backup's priority before keepalived is started again. */
+/**
+ * The pauses before the supervisor restarts keepalived, in ms. During the pause, the agent writes a
+ * backup's priority into the priority file.
+ */
 const RESTART = { min: 200, max: 5_000, stable: 5_000, quarantine_after: 0 }
 const STATE_LINE = /^INSTANCE "(\w+)" (MASTER|BACKUP|FAULT) /
 
@@ -76,7 +79,10 @@ export class Keepalived {
     this.#startedAtMs = deps.clock.nowMs()
   }
 
-  /** Adopts the keepalived of the previous agent. If that has ended, a new one starts with the same file. */
+  /**
+   * Adopts the keepalived of the previous agent, if it still runs. A keepalived that has ended is not
+   * restarted here, because its priorities are outdated.
+   */
   async adopt(): Promise<void> {
     if (this.memory.text === '' || !existsSync(this.#path('keepalived.conf'))) return this.stop()
     const isRunning = this.memory.pid !== undefined && isKeepalived(this.memory.pid)
@@ -281,8 +287,9 @@ export class Keepalived {
 }
 
 /**
- * Returns the command with which keepalived checks that HAProxy runs. Undefined if root does not own
- * `grep`, because keepalived refuses such a program. In a user namespace, root owns no system program.
+ * Returns the `grep` command with which keepalived checks that HAProxy runs.
+ * @returns undefined if root does not own `grep`, as in a user namespace. keepalived would refuse to run
+ * it
  */
 function checkOf(haproxySocket: string): string | undefined {
   const grep = systemProgram('grep')

@@ -125,7 +125,10 @@ export async function findOwner(
   }
 }
 
-/** Returns the clients of an address, as `ip:port`, whose connections may still have data to move. */
+/**
+ * Lists the clients that are connected to an address, as `ip:port`. Leaves out the connections that have
+ * finished (TIME-WAIT, FIN-WAIT-2).
+ */
 export async function listClients(ip: string): Promise<string[]> {
   const all = await listSockets(ip, 'connected')
   const open = all.filter(({ state }) => state !== 'TIME-WAIT' && state !== 'FIN-WAIT-2')
@@ -142,9 +145,9 @@ export async function boundPorts(ip: string): Promise<number[]> {
 }
 
 /**
- * Deletes the sockets in TIME_WAIT. Such a socket would take the packets of a client that has since used
- * the same port at another balancer.
- * @returns false if the kernel cannot do that
+ * Deletes the address's sockets in TIME_WAIT. A client may have reused its port for a new connection to
+ * another balancer. The old socket would catch the packets of that connection.
+ * @returns false if the kernel cannot delete sockets
  */
 export async function forgetEndedConnections(ip: string): Promise<boolean> {
   const list = async () =>

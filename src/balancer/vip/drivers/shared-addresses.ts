@@ -45,7 +45,7 @@ export interface BalancerRing {
   /** True if this node wants to join a ring, and has found no member yet. */
   isJoining(): boolean
   readonly ask: AskForReport
-  /** Sends a claim by gossip. The receivers call `takeGossipClaim`. */
+  /** Tells other balancers by gossip that this one is active. They call `takeGossipClaim`. */
   gossip(claim: GossipClaim): void
 }
 

@@ -38,7 +38,7 @@ export async function runHealthCheck(
   return { ExitCode: ExitCode ?? -1, Output: output }
 }
 
-/** Returns the last line of a check that has failed, and whether its command could not run at all. */
+/** Explains a failed check: returns its last line of output, and whether its command could not run. */
 export function checkFailureOf({ ExitCode, Output = '' }: Partial<CheckResult>) {
   const lastLine = Output.split(/[\r\n]+/).findLast(text => text.trim() !== '')
   // A shell ends with 126 or 127 if it cannot run a command. After a fallback such as `|| wget`, another line is last.

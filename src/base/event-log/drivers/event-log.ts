@@ -31,8 +31,8 @@ export interface EventLogDeps {
 }
 
 /**
- * After this time, written records are synced to the disk together, because a sync takes up to
- * 30 ms. A power failure before the sync can lose them. If only the agent is killed, the
+ * The delay from a write to the next sync. A sync takes up to 30 ms, so one sync covers many records. A
+ * power failure during the delay can lose these records. A killed agent loses none of them, because the
  * kernel still writes them.
  */
 const SYNC_MS = 200

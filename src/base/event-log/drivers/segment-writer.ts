@@ -21,8 +21,8 @@ export interface EventLogConfig {
   /** Created with mode 0700 if it is missing. Each event log needs its own directory. */
   readonly directory: string
   /**
-   * Maximum size on disk. Above it, the oldest records are deleted. Large snapshots can exceed
-   * it.
+   * The size limit on disk. The oldest records are deleted to stay below it. With large snapshots, the
+   * event log can still exceed the limit.
    */
   readonly maxBytes: number
 }
@@ -65,7 +65,10 @@ export class SegmentWriter {
     return this.#file === undefined || this.bytesLeft() < bytes
   }
 
-  /** Free space in the newest segment. The first record after its snapshot always fits. */
+  /**
+   * Returns the free space in the newest segment. It is infinite while the segment has only its
+   * snapshot, so that the first record always fits.
+   */
   bytesLeft(): number {
     const last = this.#segments.at(-1)
     const hasRecords = last !== undefined && last.bytes > this.#snapshotBytes

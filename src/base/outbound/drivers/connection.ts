@@ -69,7 +69,7 @@ export function toEndpoint(address: string, port: number, usesTls: boolean): Rem
   return { name, socket, usesTls: scheme === 'tcp' ? usesTls : scheme === 'https', prefix }
 }
 
-/** True if settings ask for TLS. Then an address without a scheme uses it. */
+/** True if the settings ask for TLS. Addresses without a scheme then use TLS. */
 export function asksForTls({ ca_file, cert_file, server_name }: TlsFiles): boolean {
   return [ca_file, cert_file, server_name].some(value => value !== undefined)
 }
@@ -86,8 +86,8 @@ export async function readTls({ ca_file, cert_file, key_file, server_name }: Tls
 }
 
 /**
- * Returns the token in a file, or else `given`, without the white space around it.
- * @throws an error for the operator, which does not show the token
+ * Reads a token from the file at `path`. Without a path, uses the token in `given`. Trims white space.
+ * @throws an error for the operator. Its message does not show the token
  */
 export async function readToken(path: string | undefined, given?: string): Promise<string | undefined> {
   const token = (path === undefined ? given : await readSmallFile(path))?.trim()

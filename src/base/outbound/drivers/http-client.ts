@@ -87,8 +87,8 @@ export class StatusError extends Error {
   }
 
   /**
-   * Searches the original body, in which secrets are not hidden. Hiding a short token could damage a
-   * name that contains the same letters.
+   * Searches the body for a pattern. It uses the original body, because replacing a short token by `***`
+   * could damage a name that contains the same letters.
    * @returns the pattern's first group, or else the whole match. `***` if the result is a secret
    */
   find(pattern: RegExp): string | undefined {

@@ -7,9 +7,9 @@ import type { Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { canonicalIp, findAccount, listenersBehind } from '../../tools/index.ts'
 
-/** Says who may get a token or a password on this host, besides root and the agent's user. */
+/** Says which local users may receive a token or a password. Root and the agent's user always may. */
 export interface Secret {
-  /** The system users under which the server's packages run it, such as `consul`. */
+  /** The system users under which the server usually runs, such as `consul`. */
   readonly users: readonly string[]
   /**
    * The file that holds the secret. Its owner is trusted, because the owner can read the secret anyway.

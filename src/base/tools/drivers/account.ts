@@ -23,8 +23,8 @@ export interface PathEntry {
   /** The users who can change the entry besides its owner. */
   readonly sharedWith: 'nobody' | 'group' | 'all'
   /**
-   * True for a sticky directory such as /tmp, if the path's next component does not exist yet. Other
-   * users can create that component, but cannot replace it once it exists.
+   * True if other users can only create the path's next component, but cannot replace it later. That is
+   * the case in a sticky directory such as /tmp, while that component does not exist yet.
    */
   readonly canOnlyCreate?: boolean
 }

@@ -17,7 +17,7 @@ export function limitConnections(
   server: Server,
   isMember: (ip: string) => boolean,
 ): (socket: Socket) => void {
-  /** Maps connections to their addresses, the oldest first. */
+  /** Maps each connection to the IP address of its peer. The oldest connection is first. */
   const ofUntrusted = new Map<Socket, string>()
   const ofMembers = new Map<Socket, string>()
   server.on('connection', (socket: Socket) => {

@@ -58,9 +58,12 @@ export function listeningPorts(pid: number): number[] | undefined {
 }
 
 /**
- * Returns the uids of the users who listen on `far`, the server side of a connection within this host.
- * @returns `['unknown']` if the listener has closed since the connect. An empty list if the kernel has
- * forwarded the connection, for example to a container
+ * Finds out who has accepted a connection within this host.
+ * @param far the server's end of the connection
+ * @returns one of these:
+ * - the uids of the users who listen on `far`
+ * - `['unknown']` if the listener has closed in the meantime
+ * - an empty list if the kernel has forwarded the connection, for example to a container
  */
 export async function listenersBehind(
   far: Address,
@@ -89,8 +92,9 @@ let lastAutoPort: number | undefined
 /**
  * Returns a port from 20000 to 29999 on which no process of this host listens. The first port is random.
  * Each later call returns the next free port, so that tags can list the ports as a range.
- * A port is reused only after the whole range was used. The reasons: its service may not listen yet, or
- * balancers may still send requests to it.
+ *
+ * A port is reused only after the whole range was used, because it can look free too early. A new
+ * service may not listen on it yet, or balancers may still send requests to it.
  */
 export function freePort(random: Random): number {
   const taken = new Set(listeningSockets('/proc/net').map(({ port }) => port))

@@ -86,7 +86,9 @@ export const IMPACT_CODES = [
 ] as const
 
 /**
- * The codes for what the traffic shows while no alert is firing. `stall`: a pool gets requests, but
- * answers none.
+ * The codes that describe a balancer's traffic while no alert is firing:
+ * - `stall`: a pool gets requests, but answers none.
+ * - `answers`: a request was answered recently.
+ * - `nothing`: no request was answered recently, so the traffic proves nothing.
  */
 export const EVIDENCE = ['stall', 'answers', 'nothing'] as const

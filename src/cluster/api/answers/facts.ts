@@ -1,4 +1,7 @@
-/** The answers with which agents diagnose the ring together. Times are ages in ms, because the clocks of two hosts may differ. */
+/**
+ * The answers that agents send each other to diagnose the ring. A time is given as an age in ms,
+ * because the clocks of two hosts may differ.
+ */
 import * as z from 'zod'
 import { boolean, type Infer, number, text } from './common.ts'
 import { EVIDENCE, IMPACT_CODES } from './constants.ts'

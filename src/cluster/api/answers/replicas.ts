@@ -1,4 +1,6 @@
-/** The answers by which balancers and hosts run replicas together. Only agents read them. */
+/**
+ * The answers that balancers and hosts send each other to coordinate replicas. Only agents read them.
+ */
 import * as z from 'zod'
 import { boolean, type Infer, integer, number, text } from './common.ts'
 

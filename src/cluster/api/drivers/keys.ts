@@ -22,7 +22,7 @@ const KEY_MS = {
  */
 const KEYS_MAX = 100
 
-/** A key in the file. Only the key of a program never expires. */
+/** A key in the file. Keys of programs (Prometheus, Traefik) never expire. All others need `untilMs`. */
 const StoredKey = z
   .object({
     hash: z.string(),

@@ -9,7 +9,7 @@ export interface Page {
   readonly policy: string
 }
 
-/** The directory of the built files. The build puts this code into `dist/chunks`. */
+/** The path from this file to `dist`. In a build, this code runs from `dist/chunks`. */
 const DIST = import.meta.url.endsWith('.ts') ? '../../../../dist' : '..'
 const SCRIPT = /<script[^>]*>(.*?)<\/script>/s
 const STYLE = /<style[^>]*>(.*?)<\/style>/s

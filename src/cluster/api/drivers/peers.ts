@@ -67,8 +67,9 @@ export async function startPeerApi(
 ): Promise<AsyncDisposable> {
   const balancerSecret = deps.balancerKey && pskOf(deps.balancerKey)
   /**
-   * Maps each connection to the identity of its pre-shared key. A client can offer several identities.
-   * The handshake proves only the last one that `pskCallback` was called with.
+   * Maps each connection to the identity of its pre-shared key. A client can offer several identities,
+   * and `pskCallback` is called for each. Only the last one is kept, because the handshake proves only
+   * that one.
    */
   const identities = new WeakMap<object, string>()
   const isBalancer = (socket: object) =>

@@ -26,9 +26,9 @@ export interface ApiDeps {
 }
 
 /**
- * The most connections of a server.
- * Without a maximum, clients that hang could use up the agent's file descriptors.
- * `muster logs -f --everywhere` has one connection for each host.
+ * The most open connections of one API server, so that hanging clients cannot use up the agent's file
+ * descriptors. The limit is high because `muster logs -f --everywhere` needs one connection for each
+ * host.
  */
 const CONNECTIONS_MAX = 512
 export const HTTP_LIMITS = { requestTimeout: 10_000, maxHeaderSize: 8192 }

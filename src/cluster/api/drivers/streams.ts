@@ -9,15 +9,15 @@ type Events = Watch<{ readonly event: string; readonly data: unknown }>
 const STREAMS_MAX = 32
 const TOO_MANY = `${STREAMS_MAX} pages are open already, which is the maximum; close one of them`
 /**
- * The most unsent data for one client. A slower client is disconnected. The size of the stream's largest
- * event is added to this limit, because a `report` for 5,000 servers has over 1 MB.
+ * A client is disconnected if its unsent data exceeds this size plus the size of the stream's largest
+ * event. One event alone can be large: a `report` for 5,000 servers has over 1 MB.
  */
 const UNSENT_BYTES_MAX = 1024 * 1024
 /** How long the streams may take to send their last events when the agent ends. */
 const END_MS_MAX = 500
 /**
- * After this many seconds without an event, the stream sends a comment as a keep-alive. A frozen HAProxy
- * delays the events, and the dashboard waits only 3 s.
+ * After this many seconds without an event, the stream sends a comment as a keep-alive. Without it, the
+ * dashboard would give up after 3 s of silence, for example while a frozen HAProxy delays the events.
  */
 const QUIET_SECONDS_MAX = 2
 const HEADERS = {

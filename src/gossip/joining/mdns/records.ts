@@ -136,8 +136,9 @@ function isAgentName(name: string, cluster: string): boolean {
 }
 
 /**
- * Returns false for multicast, unspecified and link-local IPv6 addresses. A link-local address
- * can be used only with the name of a network interface, which a response does not contain.
+ * True if this node can join an agent at `ip`. Multicast and unspecified addresses are not usable. An
+ * IPv6 link-local address is not usable either: it needs the name of a network interface, and a
+ * response has no such name.
  */
 function isUsable(ip: string, canUseLoopback: boolean): boolean {
   if (isIPv6(ip)) return !/^(ff|fe[89ab])/i.test(ip) && ip !== '::' && (canUseLoopback || ip !== '::1')

@@ -17,7 +17,7 @@ export interface MemberlistConfig {
    */
   readonly advertise?: Address | undefined
   readonly profile: Profile
-  /** At most 512 bytes. */
+  /** This node's metadata, in which Serf stores the tags. At most 512 bytes. */
   readonly meta: Uint8Array
   /**
    * Six protocol versions: the minimum, maximum and current version of memberlist, then the same three
@@ -56,8 +56,8 @@ export interface JoinResult {
   /** Number of addresses that answered and whose member list was accepted. */
   readonly contacted: number
   /**
-   * The addresses that `contacted` counts. Undefined if a separate `serf agent` process
-   * made the join, because it reports only their number.
+   * The addresses that answered and whose member list was accepted. Undefined with a real Serf agent,
+   * which reports only the number `contacted`.
    */
   readonly answered?: readonly Address[]
   readonly errors: readonly { readonly address: string; readonly error: Error }[]

@@ -32,8 +32,8 @@ import { type StreamResponse, StreamServer } from './stream-server.ts'
 /** Serf's default for `broadcast_timeout`. */
 const BROADCAST_TIMEOUT_MS = 5000
 /**
- * A tick that is over 250 ms late is delayed by another 50 ms. The process was probably suspended, and
- * the packets that wait in the socket must be read first.
+ * If the timer for `Swim.tick` is over 250 ms late, the process was probably suspended. The tick then
+ * waits another 50 ms, so that the packets in the socket are read first.
  */
 const LATE_TICKS = { lateAfterMs: 250, delayMs: 50 }
 const PING_TIMEOUT_MS = 2_000

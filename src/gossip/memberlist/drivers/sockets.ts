@@ -34,7 +34,10 @@ export async function openSockets(bind: Address): Promise<GossipSockets> {
   }
 }
 
-/** Closes both sockets. Does not end open connections, but waits until they have ended. */
+/**
+ * Closes the UDP socket and the TCP listener. Then waits until the open TCP connections have ended. The
+ * caller must end them.
+ */
 export async function closeSockets({ udp, tcp }: GossipSockets): Promise<void> {
   await Promise.all([closeServer(tcp), new Promise<void>(resolve => udp.close(() => resolve()))])
 }

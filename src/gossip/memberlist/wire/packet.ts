@@ -62,7 +62,10 @@ export function openPacket(packet: Uint8Array, options: OpenOptions): Uint8Array
   return state.parts
 }
 
-/** Maximum number of messages in one packet. Peers send at most 255, in one compound. */
+/**
+ * A packet may contain at most this many messages. Real peers send no more than 255, in one compound
+ * message.
+ */
 const PARTS_MAX = 1024
 /** How deep `compress` and `compound` messages may be nested. Peers send two levels. */
 const DEPTH_MAX = 8

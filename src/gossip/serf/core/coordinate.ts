@@ -15,13 +15,13 @@ import {
  * Seltzer, 2007).
  */
 export interface Coordinate {
-  /** Seconds, in 8 dimensions. */
+  /** The node's position in 8 dimensions. The unit is seconds. */
   readonly vec: readonly number[]
   /** The uncertainty of the coordinate, from 0 to 1.5, without a unit. */
   readonly error: number
-  /** Seconds. */
+  /** A correction that is added to each estimated round trip time, in seconds. */
   readonly adjustment: number
-  /** Seconds, at least 10 µs. */
+  /** The delay of the node's access link, in seconds. At least 10 µs. */
   readonly height: number
 }
 

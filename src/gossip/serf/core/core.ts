@@ -15,8 +15,8 @@ import { UserEvents } from './user-events.ts'
 
 export interface SerfCoreConfig extends QueriesConfig {
   /**
-   * The factor for how often gossip sends each message. With 250 members (3 digits), it is sent 3 ×
-   * `retransmitMult` times.
+   * Gossip sends each message this many times for each digit of the member count. For example, with 250
+   * members, it sends a message 3 × `retransmitMult` times.
    */
   readonly retransmitMult: number
   readonly reconnectIntervalMs: number
@@ -349,9 +349,9 @@ export class SerfCore {
   }
 
   /**
-   * True if a leave message is about this node, but this node is not leaving. Unlike Serf, Muster also
-   * refutes a leave whose Lamport time equals the time of the node's join. Otherwise, other members
-   * could show the node as `leaving`.
+   * True if a message wrongly says that this node leaves. Muster also refutes a leave that has the same
+   * Lamport time as this node's join, although Serf does not. Such a leave could make other members
+   * show this node as `leaving`.
    */
   #mustRefuteLeave(node: string, ltime: LTime): boolean {
     const self = this.#members.get(this.#config.name)

@@ -3,9 +3,9 @@ import { backoffMs } from '../../../base/tools/index.ts'
 /** Each failure adds 1 to a member's penalty. The penalty halves in this time. */
 const HALF_LIFE_MS = 60_000
 /**
- * The penalty from which a member that returns is held: it keeps the status `failed` for a while. Three
- * failures do not reach this value, because the penalty decays between them. Four failures within about
- * a minute reach it.
+ * If a member returns with at least this penalty, it is held: it keeps the status `failed` for a while.
+ * Four failures within about a minute reach this value. Three failures do not, because the penalty
+ * decays between them.
  */
 const HOLD_PENALTY_MIN = 3
 const HOLD = { minMs: 5_000, maxMs: 120_000 }
@@ -13,10 +13,10 @@ const HOLD = { minMs: 5_000, maxMs: 120_000 }
 const PENALTY_MIN = 0.1
 
 /**
- * Damps members that flap, as routers damp flapping routes (RFC 2439). The more often a member
- * has failed recently, the longer it counts as failed after its return. Otherwise, a flapping
- * member would keep the event handlers of all nodes busy (serf#269). A failed member still
- * gets requests while HAProxy's checks pass.
+ * Damps members that flap, as routers damp flapping routes (RFC 2439). The more often a member has
+ * failed recently, the longer it counts as failed after its return. Otherwise, a flapping member would
+ * keep the event handlers of all nodes busy (serf#269). Damping does not stop the member's traffic: it
+ * gets requests as long as HAProxy's checks pass.
  */
 export class FlapDamper {
   readonly #penalties = new Map<string, { value: number; atMs: number }>()

@@ -37,7 +37,7 @@ export class MemberTable {
   readonly #members = new Map<string, SerfMember>()
   /** An index of the failed members, since `hasFailedMember` is called after every packet. */
   readonly #failed = new Map<string, SerfMember>()
-  /** When to prune leaving members, by name. */
+  /** Maps the name of a leaving member to the time at which it is pruned (removed from the table). */
   readonly #pruneAtMs = new Map<string, number>()
   readonly #damper = new FlapDamper()
   /**
@@ -126,7 +126,10 @@ export class MemberTable {
     return effects
   }
 
-  /** Prunes leaving members and releases held members whose time has come. */
+  /**
+   * Removes the leaving members that are due for pruning. Also marks a flapping member as alive when
+   * its time in `#heldUntilMs` is over.
+   */
   tick(nowMs: number): SerfEffect[] {
     const effects: SerfEffect[] = []
     for (const name of takeDue(this.#pruneAtMs, nowMs)) {
@@ -149,8 +152,8 @@ export class MemberTable {
   }
 
   /**
-   * Picks a random failed member to join again. Often picks no member, so that the whole cluster makes
-   * only about one attempt for each failed member.
+   * Picks a random failed member to join again, or often none. All nodes do this, and together they
+   * should try each failed member only about once per interval.
    */
   rejoinFailedMember(random: Random): SerfEffect[] {
     const failed = this.#unreachable()
@@ -162,8 +165,8 @@ export class MemberTable {
   }
 
   /**
-   * Picks a failed member to ping. Serf has only `rejoinFailedMember`, which takes 12 to 54 s to find a
-   * balancer that has restarted without its saved state.
+   * Picks a failed member to ping. Serf has no such ping, only `rejoinFailedMember`. So Serf takes 12
+   * to 54 s to find a balancer that has restarted without its saved state.
    * @param counter grows by 1 with each call, so that the failed members are pinged in turn
    */
   pingFailedMember(counter: number): SerfEffect[] {
@@ -174,8 +177,8 @@ export class MemberTable {
   }
 
   /**
-   * Returns the failed members that are really unreachable. Held members are left out, because they are
-   * reachable again.
+   * Returns the failed members that are really unreachable. A member with `isHeld` is left out: it has
+   * returned, and keeps the status `failed` only because it flaps.
    */
   #unreachable(): SerfMember[] {
     return [...this.#failed.values()].filter(member => member.isHeld !== true)

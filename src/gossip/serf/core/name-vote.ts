@@ -54,9 +54,9 @@ export class NameVote {
   }
 
   /**
-   * Returns an event if this node has lost its name. After a vote without a result, this node keeps its
-   * name. In Serf, a vote without a result can stop the agent, so anyone can stop a Serf agent by using
-   * its name.
+   * Returns an event if this node has lost its name. If the vote has no result, this node keeps its
+   * name. A Serf agent can stop in that case, so anyone can stop it by starting a node with the same
+   * name.
    */
   eventIfLost(): ConflictLostEvent | undefined {
     if (this.undecidedReason !== undefined || this.#votesForUs > this.#votes / 2) return undefined

@@ -31,8 +31,8 @@ export interface QueriesConfig {
  */
 const QUERY_TIMEOUT_MULT = 16
 /**
- * The share of a conflict query's timeout that this node waits before it votes. Such a query asks which
- * of two nodes keeps their common name. During the wait, memberlist can notice that one of the two
+ * When two nodes have the same name, a query asks the members to vote. This node waits for this
+ * fraction of the query's timeout before it votes. Meanwhile, memberlist can notice that one of the two
  * nodes is dead, for example because its container was replaced.
  */
 const VOTE_DELAY_SHARE = 0.8
@@ -40,7 +40,7 @@ const VOTE_DELAY_SHARE = 0.8
 const PLANNED_VOTES_MAX = 64
 /** Minimum timeout of a query for votes. The voters need time to notice a dead node. */
 const NAME_VOTE_MS_MIN = 5_000
-/** Minimum time between a vote without a result and the next vote on this node's name. */
+/** If a vote on this node's name has no result, the next vote waits at least this long. */
 const NAME_VOTE_PAUSE_MS = 30_000
 /** The lowest version of memberlist's protocol that a member must support to relay messages. */
 const RELAY_PROTOCOL_MIN = 5
@@ -326,7 +326,10 @@ export class Queries {
     return relays.map(({ name, ip, port }) => ({ kind: 'send', to: { ip, port }, node: name, body }))
   }
 
-  /** Picks at most `count` random members that can relay, with as many tries as Serf. */
+  /**
+   * Picks at most `count` random members that can relay. Like Serf, it gives up after 3 random draws
+   * per member.
+   */
   #chooseRelays(count: number): SerfMember[] {
     const members = this.#members.all()
     const relays = new Set<SerfMember>()

@@ -14,7 +14,10 @@ export class UserEvents {
   /** Events with a lower time are from before the restart or join, and are not delivered. */
   #ltimeMin: LTime = 0
 
-  /** @param bytesMax the size limit for this node's events, both unencoded and encoded */
+  /**
+   * @param bytesMax the size limit for the events that this node sends. It is checked before and after
+   *   encoding
+   */
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
   }

@@ -13,9 +13,9 @@ const PARALLEL_MAX = 8
 const PAUSE = { minMs: 500, maxMs: 30_000 }
 
 /**
- * Tries to join the peers of the snapshot until this node is not alone. Serf tries each peer
- * only once. If all nodes start together after a power failure, all attempts can be too
- * early, and each Serf node stays alone.
+ * Tries to join the peers of the snapshot again and again, as long as this node is alone. Serf tries
+ * each peer only once, which is not enough: after a power failure, all nodes start together, and every
+ * attempt can come too early.
  */
 export async function rejoin(
   addresses: readonly string[],

@@ -33,7 +33,7 @@ export const SERF_DEFAULTS = {
 
 export interface SerfConfig extends Partial<typeof SERF_DEFAULTS> {
   readonly name: string
-  /** Port 0 takes any free port. */
+  /** The address on which gossip listens. Port 0 takes any free port. */
   readonly bind: Address
   readonly advertise?: Address | undefined
   readonly profile: Profile

@@ -84,7 +84,10 @@ export class Serf implements GossipBackend {
   /** The names with a possible conflict, while `#confirmConflict` pings both addresses. */
   readonly #unconfirmedConflicts = new Set<string>()
 
-  /** @param retiredKeys undefined without encryption, or if removed keys have no grace time */
+  /**
+   * @param retiredKeys the removed keys that can still decrypt. Undefined if gossip is not encrypted,
+   *   or if removed keys have no grace time
+   */
   constructor(
     config: CompleteSerfConfig,
     deps: Deps,

@@ -9,7 +9,10 @@ import type { SerfMember } from '../member.ts'
 /** Performs RPC requests. If a method rejects, the client gets the error message. */
 export interface RpcBackend {
   members(): readonly SerfMember[]
-  /** Also resolves if no address answers. The result lists the errors. */
+  /**
+   * Joins the cluster through these addresses. Resolves even if none answers: the result lists the
+   * errors.
+   */
   join(addresses: readonly string[], options: { ignoreOldEvents: boolean }): Promise<JoinResult>
   /** Leaves the cluster, but does not stop the agent. */
   leave(): Promise<void>

@@ -3,8 +3,8 @@ import type { SerfEvent } from '../events.ts'
 import type { LTime } from '../lamport.ts'
 
 /**
- * The file is compacted when it exceeds both this size and `COMPACT_BYTES_PER_MEMBER` for each member,
- * as in Serf.
+ * The file is compacted when it is larger than this, and also larger than `COMPACT_BYTES_PER_MEMBER` ×
+ * the number of members. Serf does the same.
  */
 const COMPACT_BYTES_MIN = 128 * 1024
 const COMPACT_BYTES_PER_MEMBER = 256

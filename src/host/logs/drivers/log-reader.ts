@@ -145,8 +145,9 @@ export class LogReader implements Disposable {
   }
 
   /**
-   * Returns the position after any deleted lines at `begin`. Deleted lines read as zeros. Zeros that
-   * directly follow a newline and fill no whole block are part of a real line, and are not skipped.
+   * Skips the deleted lines at `begin`, and returns the position after them. Deleted lines read as
+   * zeros. But a real line can also begin with zeros. So zeros are not skipped if they directly follow
+   * a newline and fill no whole block.
    */
   #skipDeleted(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)

@@ -22,14 +22,15 @@ const READ_BYTES_MAX = 256 * 1024
 /** The most lines that are copied to the agent's log before the event loop gets a turn. */
 const READ_LINES_MAX = 2_000
 /**
- * The most output that `finish` reports when a service has ended. Beyond it, `finish` skips to the last
- * lines.
+ * When a service has ended, `finish` reports at most this much output. If there is more, `finish` skips
+ * to the last lines.
  */
 const FINISH = { linesMax: 100_000, bytesMax: 16 * 2 ** 20 }
 /**
- * The limits for a flood of output. With more than `bytes` unread, the agent stops reporting lines and
- * only records their times, for `readBytesMax` in each poll. Otherwise a service could fill the disk
- * faster than its lines are reported.
+ * The limits for a flood of output. In a flood, the agent does not report lines, and only records their
+ * times. Otherwise a service could fill the disk faster than its lines are reported.
+ * - `bytes`: if more bytes than this are unread, the output is a flood.
+ * - `readBytesMax`: in a flood, each poll reads at most this many bytes.
  */
 const FLOOD = { bytes: 32 * 2 ** 20, readBytesMax: 4 * 2 ** 20 }
 /**
@@ -43,8 +44,8 @@ const POLL_MS = 250
  */
 const RESERVE_STEP_BYTES_MAX = 512 * 1024
 /**
- * At this length, which includes the holes of deleted lines, the file is emptied. The limit of ext4 is
- * 16 TiB.
+ * The file is emptied when it reaches this length, because ext4 limits a file to 16 TiB. The length
+ * includes the holes that deleted lines leave.
  */
 const FILE_BYTES_MAX = 8 * 2 ** 40
 const COMPARED_BYTES = 64
@@ -112,10 +113,10 @@ export class LogTail {
   #reserveAfter = -1
   #isClosed = false
   #hasFailed = false
-  /** True while the next poll follows at once. */
+  /** True while there is more to read. The next poll then follows without a pause. */
   #hasMore = false
   #isFinishing = false
-  /** True once all lines that were written while no agent ran have been read. */
+  /** A service can write lines while no agent runs. True once this agent has read all these lines. */
   #hasCaughtUp = false
   /** True from the moment that lines are skipped in a flood, until the end of the file is reached. */
   #hasSkipped = false
@@ -129,7 +130,7 @@ export class LogTail {
    */
   #lastBytes = Buffer.alloc(0)
   /**
-   * True if the last line was reported without a newline, so the next line needs a new record in
+   * True if the last reported line had no newline. The next line must then begin a new record in
    * `#times`.
    */
   #endsLine = false
@@ -137,8 +138,9 @@ export class LogTail {
   #timer: Timer | undefined
 
   /**
-   * @param maxBytes maximum disk usage
-   * @param onLine undefined: only records times and limits the size, for logs with very many lines
+   * @param maxBytes the most disk space that the log may use
+   * @param onLine called for each line. Leave it out for a log with very many lines: the tail then only
+   *   records times and limits the size
    */
   constructor(path: string, maxBytes: number, deps: TailDeps, onLine?: (line: string) => void) {
     this.#path = path
@@ -341,8 +343,8 @@ export class LogTail {
   }
 
   /**
-   * True while `#rewriteNewest` must wait, because it would drop lines that a sink has not confirmed. It
-   * waits only until the log exceeds `bytesMax` of `KeptLines`.
+   * True if `#rewriteNewest` must wait, because it would drop lines that a sink has not confirmed. The
+   * wait ends at the latest when the log is larger than `bytesMax` (see `KeptLines`).
    */
   #mustWaitWithRewrite(size: number): boolean {
     const kept = this.#keptLines?.(this.#path, this.#times.generation)

@@ -25,7 +25,9 @@ export interface LogTime {
 const RECORD_BYTES = 32
 /** The byte range of the time field in a record. */
 const TIME = { begin: 17, end: 31 }
-/** Lines that are written within this time share a record, unless they are long. */
+/**
+ * Lines share one record if they are written within `STEP_MS`, and add less than `STEP_BYTES` at once.
+ */
 const STEP_MS = 10
 const STEP_BYTES = 4096
 

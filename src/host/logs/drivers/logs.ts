@@ -14,13 +14,13 @@ export interface LogQuery {
   /** Chooses lines by their text. Default: all. */
   readonly isShown?: ((text: string) => boolean) | undefined
   /**
-   * The `next` of the previous page, to continue from there. A log that is missing in it is read from
-   * its beginning.
+   * Continues after an earlier page: pass the field `next` of that page. A log without a position here
+   * is read from its beginning.
    */
   readonly after?: LogPositions | undefined
-  /** Chooses the lines since this time, unless `after` is given. */
+  /** Chooses the lines since this time. Ignored if the field `after` is set. */
   readonly sinceMs?: number | undefined
-  /** Chooses this many of the newest lines, unless `after` is given. */
+  /** Chooses this many of the newest lines. Ignored if the field `after` is set. */
   readonly last?: number | undefined
 }
 
@@ -45,7 +45,10 @@ interface ServiceLine extends StoredLine {
 const PAGE_BYTES_MAX = 256 * 1024
 const SUFFIX = '.log'
 
-/** Returns the service or replica that a key or log belongs to: `web` for `web.b` and `web.release`, `web.2` for `web.2.b`. */
+/**
+ * Returns the service or replica that a log or an instance's key belongs to. For example, `web.b` and
+ * `web.release` belong to `web`, and `web.2.b` belongs to `web.2`.
+ */
 export function serviceOf(key: string): string {
   return key.replace(/\.[a-z]+$/, '')
 }
@@ -73,13 +76,16 @@ export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
 
 /** Logs of services that are gone are kept for a week after their last line. */
 const KEEP_MS = 7 * 24 * 3_600_000
-/** The most logs of removed services that are kept. A deployment can give each version of a service a name of its own. */
+/**
+ * At most this many logs of removed services are kept. There can be many, if a deployment gives each
+ * version of a service a new name.
+ */
 const GONE_LOGS_MAX = 20
 
 /**
- * Deletes the logs of removed services, after a week or if there are too many such logs. A log is kept
- * if a sink has not confirmed all its lines. These kept logs share the size limit of one log. Above that
- * limit, the older ones are emptied.
+ * Deletes the logs of removed services, after a week or if there are too many such logs. A log is not
+ * deleted while it has lines that a sink has not confirmed. Together, these logs may use as much space
+ * as one log may. If they use more, the older ones are emptied.
  */
 export function deleteOldLogs(
   directory: string,

@@ -13,7 +13,7 @@ export interface OwnLog {
   readonly onOwnLine?: ((listener: (line: OwnLine) => void) => () => void) | undefined
 }
 
-/** The fields of a record that depend on its text. */
+/** The fields of a record that are parsed from the stored line. */
 export type Content = Pick<LogRecord, 'text' | 'severity' | 'request'> & { readonly atMs?: number }
 
 /** The data and functions that shipping needs from the running node. */

@@ -27,8 +27,9 @@ const OVERHEAD_BYTES = 64
 /** An allowance for file timestamps, which lag a few milliseconds behind the clock. */
 const FILE_TIME_MS = 20
 /**
- * The longest that a log's last record waits for following output whose time is not recorded yet. That
- * output can be an unfinished line that never ends.
+ * The longest extra wait before the last record of a log is shipped. It applies if the file has more
+ * output, which has no timestamp yet and may belong to the record. The wait needs a limit, because that
+ * output can be a line that never ends.
  */
 const UNREAD_MS_MAX = 3_000
 

@@ -1,4 +1,7 @@
-/** The place up to which a log was read. In the history, `offset` is the index of the last record. */
+/**
+ * The place up to which a log was read. For the event log, `offset` is the index of the last record that
+ * was read.
+ */
 export interface Position {
   readonly generation: string
   readonly offset: number
@@ -14,7 +17,7 @@ export type Positions = ReadonlyMap<string, Position>
 export const AGENT_LOG = 'muster.agent'
 export const HISTORY = 'muster.history'
 
-/** Writes one line for each log: `web 8f3k2j9x0a1b2c 1200`. */
+/** Returns one line for each log, with its name, generation and offset: `web 8f3k2j9x0a1b2c 1200`. */
 export function formatPositions(positions: Positions): string {
   const lines = [...positions].map(
     ([log, { generation, offset }]) => `${log} ${generation} ${offset}\n`,

@@ -21,8 +21,9 @@ type Part =
 
 const RECORD_BYTES_MAX = 64 * 1024
 /**
- * The longest pause between two lines of one record: after its first line, and inside a stack trace. So
- * the last line of a log waits this long before it is shipped.
+ * The longest pause between two lines of one record. One limit applies after the first line, the other
+ * inside a stack trace. The last line of a log waits this long before it is shipped, because another
+ * line may follow.
  */
 const PAUSE_MS_MAX = { afterFirstLine: 300, inTrace: 2_000 }
 /**
@@ -107,8 +108,8 @@ export class LineGroup {
   }
 
   /**
-   * Returns how long before `wallMs` the group stopped accepting lines. Negative while a line can still
-   * join. A clock that was set back also ends the group.
+   * Returns for how long the group has been complete at the time `wallMs`. The result is negative while
+   * a line can still join. Setting the clock back also completes the group.
    */
   msSinceComplete(wallMs: number): number {
     const isInTrace = this.#last !== this.first || this.#part === 'python' || this.#part === 'go'

@@ -22,9 +22,9 @@ const READ_MS_MAX = 3_000
 const NOBODY = 65_534
 
 /**
- * Reads one file of `env_file`. If a user other than root can change its path, the file could be a link
- * to root's secrets. In that case it is read with the rights of `user`. Without `user`, it is read with
- * the rights of the user who can change the path.
+ * Reads one file of `env_file`. If a user other than root can change the path, the file could be a link
+ * to root's secrets. So such a file is not read as root. It is read as the service's `user`, or, if
+ * there is none, as the user who can change the path.
  * @throws an error with a message for the operator, or the system's error
  */
 export function readEnvFile(path: string, user: string | undefined): string {
@@ -52,8 +52,8 @@ export function readEnvFile(path: string, user: string | undefined): string {
 }
 
 /**
- * Returns the account that reads the file: the owner of this path entry. If root owns the entry, the
- * account is `nobody`, with the entry's group if that group can change the entry.
+ * Returns the account that reads the file: the owner of the given part of its path. If that owner is
+ * root, returns `nobody` instead. If the part's group can change the part, `nobody` gets that group.
  */
 function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)

@@ -274,8 +274,8 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Stops the service, after a drain if there is a `drainer`. A second call without a `drainer` ends the
-   * drain. A timeout of 0 also kills the `finish` command.
+   * Stops the service. With a `drainer`, the service is drained first. To cut that drain short, call
+   * `stop` again without a `drainer`. A timeout of 0 also kills the `finish` command.
    */
   stop(drainer?: Drainer, timeoutMs?: number): void {
     if (this.#isDone) return

@@ -243,8 +243,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Ends the grace periods of a service's oldest surplus replicas, until the wanted replicas and the
-   * replicas in a grace period are together at most `max`.
+   * Limits a service to `max` replicas, counting the wanted ones and the surplus ones in a grace period.
+   * If there are more, it ends grace periods, the oldest first.
    */
   hurryAbove(service: string, max: number): void {
     const isOwn = (name: string) => replicaNumber(service, name) !== undefined
@@ -259,9 +259,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Allows services that were removed from the configuration to stop. When the configuration gains or
-   * loses a service with `scale`, they keep running until this call. The reason is that their successors
-   * may start on other hosts, which the supervisor cannot see.
+   * Lets the supervisor stop the services that were removed from the configuration. They wait for this
+   * call only if the configuration has gained or lost a service with `scale`. Their successors may then
+   * start on other hosts, where the supervisor cannot see them.
    */
   allowRemoving(): void {
     if (this.#wanted.keepsRemoved) this.#schedule()
@@ -305,8 +305,9 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Replaces a ready instance that is unhealthy, in the same steps as `restart`. As after a crash, no
-   * newer image is pulled for the successor. `mayReplace` decides whether the replacement happens now.
+   * Replaces a ready instance that is unhealthy, in the same steps as `restart`. It pulls no newer
+   * image, just as a restart after a crash does not. `mayReplace` decides whether the replacement
+   * happens now.
    * @returns false if nothing is done now. The caller may ask again
    */
   replace(instanceId: string, cause: ReplaceCause): boolean {
@@ -383,8 +384,8 @@ export class Supervisor implements AsyncDisposable {
 
   /**
    * Stops services, and resolves when they have ended. They start again after the next call of
-   * `setServices`. A second call without `drain` ends a running drain, and can shorten the
-   * timeout.
+   * `setServices`. To cut a running drain short, call `stopServices` again without a `drainer`. That
+   * call can also shorten the timeout.
    */
   async stopServices(options: StopOptions = {}): Promise<void> {
     const { owner, drainer, budgetWaitMs = 0, keepAdopted = false, timeoutMs } = options
@@ -519,8 +520,8 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Removes an instance that has ended if another instance has the same name. An earlier agent may have
-   * recorded two instances during a replacement.
+   * Removes stopped instances that have the same name as another added instance. Such pairs exist if an
+   * earlier agent ended during a replacement, and had recorded both instances.
    */
   async #removeDuplicates(added: readonly Service[]): Promise<void> {
     for (const service of added) {

@@ -1,6 +1,8 @@
 /**
- * Reads and writes the URL's fragment (after `#`). `code` is the one-time code of a login link. `at` is
- * the time to show, as Unix time in ms. The other parameters are a `PagePlace`.
+ * Reads and writes the URL's fragment (after `#`). Its parameters are:
+ * - `code`: the one-time code of a login link
+ * - `at`: the time to show, as Unix time in ms
+ * - `site` and `view`: the view to show, see `PagePlace`
  */
 import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'

@@ -15,8 +15,8 @@ interface Props extends Omit<ReportAction, 'path'> {
   /** A confirmation text that says what will happen. If it is set, the action needs a second click. */
   readonly question?: string
   /**
-   * True to ask the operator for a reason first. If a safety check of the agent refuses the action, the
-   * operator can force it by entering a reason again.
+   * If true, the operator must enter a reason before the action runs. If the agent then refuses the
+   * action as unsafe, the operator can force it by entering a reason a second time.
    */
   readonly takesReason?: boolean
 }

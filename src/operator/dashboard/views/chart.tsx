@@ -27,7 +27,10 @@ const [WIDTH, HEIGHT] = [1000, 100]
 const pointedMs = signal<number>()
 for (const choice of [place, range]) choice.subscribe(() => (pointedMs.value = undefined))
 
-/** The times of the left and the right edge. The first minutes of a new site fill the whole width. */
+/**
+ * The times at the chart's left and right edge. If there are less than ten minutes of data, the range
+ * `10m` shrinks, so that the data fills the width.
+ */
 const span = computed(() => {
   const { fromMs = 0, untilMs = 1, range, series } = charts.value.answer ?? {}
   const firstMs = range === '10m' ? (series?.points[0]?.atMs ?? fromMs) : fromMs

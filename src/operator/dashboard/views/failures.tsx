@@ -128,7 +128,7 @@ function Failed({ answer }: { answer: FailureList }) {
   )
 }
 
-/** Shows the few kinds of requests of a site that have failed in the last minute. */
+/** Shows which requests to a site have failed in the last minute. Lists at most `count` kinds. */
 export function NewFailures({ pool, count }: { pool: string; count: number }) {
   const query = past.value ? undefined : ({ range: '10m', pool } as const)
   const { answer } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS['10m'])

@@ -92,7 +92,9 @@ function RollBack() {
   )
 }
 
-/** Lists the containers whose labels have got no route, then the labels that have no effect. */
+/**
+ * Lists problems with labels: first the containers that got no route, then the labels without effect.
+ */
 export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
   const site = openSite.value?.pool
   const containers = (site ? [site] : pools).flatMap(({ servers }) =>

@@ -126,7 +126,7 @@ interface MetricProps {
   readonly lines: readonly ChartLine[]
   readonly value: number | undefined
   readonly parts: (value: number) => [number: string, unit: string]
-  /** True if each value above 0 is a fault. */
+  /** True for a metric that should be 0, such as failed requests. Other values get a warning colour. */
   readonly isBad?: boolean
   /** Extra text that is shown beside the time while the user points at the chart. */
   readonly more?: string | undefined

@@ -71,7 +71,7 @@ function Body({ report }: { report: HealthReport }) {
   )
 }
 
-/** Draws the way of the requests, for one site or a few. */
+/** Returns the parts of the page with the traffic map. That page shows one site, or a few sites. */
 function mapParts(report: HealthReport) {
   const pool = openSite.value?.pool
   return [

@@ -43,7 +43,7 @@ export function Pool({ site }: { site: Site }) {
   )
 }
 
-/** Returns the servers that need a look, then the others that take no traffic. */
+/** Returns the unusual servers: first those that need attention, then others that take no traffic. */
 export function unusualOf(servers: readonly ReportServer[]): ReportServer[] {
   return [
     ...servers.filter(({ needsLook }) => needsLook),
@@ -64,7 +64,10 @@ export function Workers({ report }: { report: ScaleReport }) {
   )
 }
 
-/** Says how many replicas there are, why, and where. Does not repeat the title above it. */
+/**
+ * Shows the number of replicas, the reason for that number, and their hosts. Removes `title` from the
+ * start of the sentence, because the page already shows it.
+ */
 function Replicas({ report: { sentence, hosts }, title }: { report: ScaleReport; title: string }) {
   return (
     <p class="replicas">

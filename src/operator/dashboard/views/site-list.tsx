@@ -16,7 +16,10 @@ import { Labels } from './lists.tsx'
 import { Mark, shapeOf } from './mark.tsx'
 import { Row, Time, unusualOf, Workers } from './pool.tsx'
 
-/** The number of servers, and of kinds of failed requests, that an open site shows. */
+/**
+ * The most rows that an expanded site shows: for unusual servers, for servers that match the search, and
+ * for kinds of failed requests.
+ */
 const SHOWN = { servers: 2, foundServers: 8, failures: 2 }
 /** The sites that a search finds are expanded if there are at most this many. */
 const FOUND_OPEN_MAX = 4
@@ -58,7 +61,7 @@ export function SiteList({ report }: { report: HealthReport }) {
   )
 }
 
-/** Links the sites that the search finds, and that this view does not show. */
+/** Shows links to other sites that match the search. */
 export function FoundElsewhere() {
   const others = foundSites.value.filter(site => site !== openSite.value)
   const isOverview = !place.value.site && !place.value.view

@@ -6,8 +6,8 @@ import { SHAPES } from './mark.tsx'
 
 const HEIGHT = 26
 /**
- * Shorter time spans for the slider, which normally covers an hour. A new site uses them, because its
- * whole history would otherwise be one small spot.
+ * Shorter time spans for the slider, which normally covers an hour. They are used while the history is
+ * still short. Otherwise the whole history would be one small spot.
  */
 const SCALES = [
   { spanMs: 5 * MINUTE_MS, tickMs: MINUTE_MS },

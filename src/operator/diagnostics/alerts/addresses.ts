@@ -7,7 +7,10 @@ import { ipFromBytes, ipToBytes } from '../../../base/tools/index.ts'
 import type { AddressProblem } from '../../../balancer/vip/index.ts'
 import type { Facts, RaisedAlert } from './facts.ts'
 
-/** Returns the addresses that the search term names, or whose balancer it names. Without a term: all. */
+/**
+ * Returns the shared addresses that match the search term, by their IP address or by the name of one of
+ * their balancers. Returns all addresses if there is no search term.
+ */
 export function addressesIn({ addresses, searchTerm }: Facts): readonly AddressReport[] {
   if (searchTerm === undefined) return addresses
   const bytes = ipToBytes(searchTerm)

@@ -1,4 +1,6 @@
-/** The record of an alert, and the functions that read its type. */
+/**
+ * Defines `Alert`. Has the functions that make an alert, and that get its texts from its `AlertType`.
+ */
 import type { ReportStep } from '../../../cluster/api/index.ts'
 import {
   type AlertType,

@@ -69,8 +69,8 @@ export function missingServers(cases: readonly Case[]): Case[] {
 }
 
 /**
- * Returns the alerts about one server. An alert with a level below `intended` (a good state or a past
- * event) is kept only if it is the first alert.
+ * Returns the alerts about one server. The first alert is always kept. Later alerts are dropped if their
+ * level is below `intended`, because they only report a good state or a past event.
  */
 export function caseAlerts(about: Case): Alert[] {
   const found = applyRules(CASE_RULES, about)
@@ -185,8 +185,9 @@ function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly 
 }
 
 /**
- * Adds the alerts about replicas. The alert `replicas`, which gives their number and its reason, comes
- * first, or second after an error. It also mentions a manual number, so `set-by-hand` is left out.
+ * Adds the alerts about replicas. The list begins with the first error, if there is one. Next comes the
+ * alert `replicas`, which says how many replicas there are, and why. The alert `set-by-hand` is left
+ * out, because `replicas` already says that.
  */
 function withReplicas(alerts: readonly Alert[], facts: Facts, replicas: Replicas): Alert[] {
   const all = [
@@ -252,8 +253,9 @@ function applyRules<Subject>(rules: readonly Rule<Subject>[], subject: Subject):
 }
 
 /**
- * True if the search term refers to this node as a whole. That is so for `haproxy` on a balancer, and
- * for the node's own name if no server and no service except HAProxy matches it.
+ * True if the search term refers to this node as a whole. There are two cases:
+ * - The term is `haproxy`, and this node is a balancer.
+ * - The term is the node's name, and it matches no server and no service except HAProxy.
  */
 function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): boolean {
   if (searchTerm === 'haproxy' && balancer !== undefined) return true

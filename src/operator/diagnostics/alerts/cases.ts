@@ -62,7 +62,8 @@ export function checksOnlyPort({ check }: ServerFacts): boolean {
 }
 
 /**
- * Makes cases for all servers, for services and containers that match no server, and for members with neither.
+ * Makes one case for each server. A service or container that matches no server gets its own case. So
+ * does a member that is in no other case.
  */
 export function makeCases(facts: Facts): Case[] {
   const { servers, members, services, containers = [] } = facts
@@ -120,7 +121,10 @@ export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string
   return titles?.get(pool) ?? pool
 }
 
-/** Returns for example `pool web`, or `site shop.example.org` for a pool of labels. */
+/**
+ * Names a pool for a sentence: `pool web`. A pool that container labels have made is called by its site:
+ * `site shop.example.org`.
+ */
 export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined): string | undefined {
   if (pool === undefined) return undefined
   return facts.titles?.has(pool) ? `site ${titleOf(facts, pool)}` : `pool ${pool}`
@@ -168,8 +172,8 @@ export function haproxyState({
 }
 
 /**
- * Returns the `silent pool` detection (the pool answers no requests) for a server that is in traffic.
- * Only the server's own balancer has this detection.
+ * Returns the detection `silent pool` if the server is in traffic, and its pool answers no requests.
+ * Returns undefined for a server of another balancer, because only that balancer has the detection.
  */
 export function silentPool({ facts, server }: Case) {
   if (server?.state !== 'ready' || server.balancer !== facts.node) return undefined
@@ -222,7 +226,9 @@ export function isFlappingInHaproxy(about: Case): boolean {
 
 type Tagged = Pick<MemberFacts, 'tags'>
 
-/** Finds a pool whose tag is empty. Then the member's service for this pool is not ready. */
+/**
+ * Finds a pool for which the member's service is not ready. The member's tag for such a pool is empty.
+ */
 export function unreadyPool({ member }: { readonly member?: Tagged | undefined }): string | undefined {
   return unreadyPoolsIn(member?.tags ?? {})[0]
 }
@@ -258,8 +264,8 @@ export function withoutBackup({ facts }: Named): AddressReport[] {
 }
 
 /**
- * Returns the host of a container, or of a service without a pool on another node. Their names do not
- * include the host. Undefined for all other cases.
+ * Returns the host if the case's name does not already include it. That applies to a container, and to
+ * another node's service that has no pool. Returns undefined for all other cases.
  */
 export function hostOf({ labeled, service, facts }: Case): string | undefined {
   const isRemoteWorker = service?.pool === undefined && service?.node !== facts.node
@@ -282,9 +288,10 @@ function memberNameOf({ pool, name, address }: ServerFacts): string {
 }
 
 /**
- * Returns the service's own name if it has no pool, or if the user typed this name. Otherwise
- * names it like a server: by its node, with the port if the pool already has a server of this
- * node.
+ * Returns the name that sentences use for a service.
+ * - The service's own name, if it has no pool, or if the user typed that name.
+ * - Otherwise the node's name, as for a server. The port is added if the pool already has a server of
+ *   this node.
  */
 function nameOf({ node, name, pool, port }: ServiceFacts, { servers, isAboutService }: Facts): string {
   if (pool === undefined || isAboutService) return name

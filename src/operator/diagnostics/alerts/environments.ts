@@ -6,7 +6,7 @@ export interface EnvironmentDifference {
   /** The name of the service. */
   readonly name: string
   readonly variables: readonly string[]
-  /** The hosts, grouped by their values. The largest group is first. */
+  /** Groups of hosts that have the same values for `variables`. The largest group is first. */
   readonly groups: readonly (readonly string[])[]
 }
 

@@ -1,6 +1,7 @@
 /**
- * The impacts that an alert can have on users. The impact decides the status. `outage` comes only from
- * requests of the last 10 s, or from a proof that requests cannot arrive or cannot be counted.
+ * The impacts that an alert can have on users. The impact decides the status. The status `outage` needs
+ * evidence: either affected requests in the last 10 s, or a proof that requests cannot arrive or cannot
+ * be counted.
  */
 import { IMPACT_CODES, type Status } from '../../../cluster/api/index.ts'
 

@@ -196,7 +196,9 @@ function isOnWrongPort({ service }: Case): boolean {
   return service.listens?.[0] !== undefined && !service.listens.includes(service.port)
 }
 
-/** A service's restarts if it has been ready for at most ten minutes, otherwise 0. */
+/**
+ * Returns the number of restarts of a service that became ready in the last ten minutes. Otherwise 0.
+ */
 const recentRestarts = ({ service }: Case) =>
   service?.state === 'ready' && service.stateAgeMs <= RECENT_MS ? service.restarts : 0
 const isCrashLoop = (c: Case) => recentRestarts(c) >= CRASHES_MIN
@@ -218,8 +220,8 @@ const isLeaving = (c: Case) =>
 /** True if the server is drained for a while, because it failed too often. */
 const isPaused = ({ server }: Case) => server?.state === 'drain' && server.why === 'ejected-flapping'
 /**
- * True if no member announces the server. False if its list of servers has not been read yet, because
- * that has its own alert.
+ * True if no member announces the server. False while the pool's list of servers has not been read yet,
+ * because another alert reports that.
  */
 const isUnclaimed = ({ server }: Case) =>
   server?.why?.startsWith('unclaimed') === true && server.why !== 'unclaimed-unread'
@@ -230,7 +232,7 @@ const isRecovering = (c: Case) =>
   c.server?.state === 'down' && isPlaced(c) && checkFailureText(c) === undefined
 /** True if a drained server still gets traffic, because its pool has no other live server. */
 const isDrainSuspended = (c: Case) => c.drain?.heldBack !== undefined && (!isOff(c) || isServing(c))
-/** True if the end of a service is a problem: the service has failed, or it belongs to a pool. */
+/** True if it is a problem that the service does not run: it has failed, or it belongs to a pool. */
 const isMissed = ({ service }: Case) => (service?.failureCode ?? service?.pool) !== undefined
 const isNotAdmitted = ({ labeled }: Case) => labeled?.reason !== undefined && 'member' in labeled.reason
 const isBalancerCase = ({ member }: Case) => isBalancer(member?.tags ?? {})

@@ -1,9 +1,9 @@
 import { networkInterfaces } from 'node:os'
 
 /**
- * Returns a function that tells whether the network interface with this address is down, or has no
- * cable. Such an interface disappears from the system's list. If no interface ever had the address, as
- * behind NAT, the function returns false.
+ * Returns a function that tells whether the network interface of `ip` is down, or has no cable. It
+ * detects that because the system no longer lists such an interface. The function returns false if no
+ * interface ever had the address, for example behind NAT.
  */
 export function watchLink(ip: string): () => boolean {
   let name: string | undefined

@@ -109,8 +109,8 @@ export class Changes {
   }
 
   /**
-   * Turns a new status into a change. Each fault is listed once until all is well, however often the
-   * summary returns to it.
+   * Turns a new status into a row for the list of changes. A fault gets only one row, even if the
+   * summary names it several times. It can get another row after the status has been `ok`.
    */
   #changeOfStatus({ status, title: words, at }: RecordOf<'status'>): Omit<Change, 'atMs'> | undefined {
     const before = this.#fault

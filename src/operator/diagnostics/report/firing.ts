@@ -24,7 +24,10 @@ export interface AlertGroup {
   readonly past: string
   readonly detail: string
   readonly sinceMs: number
-  /** One key for each subject. A key stays the same while its subject has any error, and is never used again. */
+  /**
+   * One key for each subject of the alerts, such as a server. The key stays the same as long as the
+   * subject has any error. If the subject recovers and fails again, it gets a new key.
+   */
   readonly keys: readonly string[]
 }
 
@@ -34,8 +37,8 @@ export interface AlertGroup {
  */
 const CAUSE_AGE_MS_MAX = 15_000
 /**
- * The errors of a server that can make requests fail repeatedly. So they can explain failures however
- * long ago they began.
+ * The server errors that can make requests fail again and again. Such an error can explain new failures,
+ * even if it began long ago.
  */
 const RECURRING: readonly Code[] = [
   'errors',
@@ -50,8 +53,8 @@ const RECURRING: readonly Code[] = [
 export class Firing {
   #alerts: readonly FiringAlert[] = []
   /**
-   * The errors that this balancer has found, or that other hosts have reported. Errors from other
-   * balancers are left out, because each balancer judges its own errors.
+   * The errors that this balancer judges: those that it has found itself, and those from hosts that are
+   * not balancers. Other balancers judge their own errors.
    */
   #own: readonly FiringAlert[] = []
   /** The start of each alert, by its id. */
@@ -121,7 +124,9 @@ export class Firing {
     return new Map(pools.map(pool => [pool, sorted.filter(isOf(pool))]))
   }
 
-  /** Makes a group for an assumed error, which ended before any rule could see it. */
+  /**
+   * Makes a group for an error that Muster only assumes, because it ended before any rule could see it.
+   */
   assume(alert: Alert, atMs: number): AlertGroup {
     const [group] = this.#group([{ ...alert, sinceMs: atMs, isInhibited: false }]) as [AlertGroup]
     return { ...group, detail: '', keys: [`${atMs} ${alert.id}`] }

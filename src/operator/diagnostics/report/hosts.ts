@@ -13,8 +13,9 @@ interface Known {
 }
 
 /**
- * The age at which a member's version is requested again. An upgrade by `muster handover` is invisible
- * in gossip, so only a new request reveals it.
+ * The time after which a member is asked for its version again: `perMember` times the number of members,
+ * but at least `min`. Asking again is needed because gossip does not show an upgrade by
+ * `muster handover`.
  */
 const AGE_MS = { min: 10_000, perMember: 200 }
 const WAIT_MS = 1_500

@@ -30,7 +30,7 @@ export interface BalancerImpact extends ImpactTally {
    * or if the balancer has only one pool.
    */
   readonly site: string
-  /** The name of the backup server that gets requests, has got them, or would get them. */
+  /** The name of the backup server that stands in for the pool's servers. Empty if there is none. */
   readonly backup: string
   /**
    * The name of a balancer whose traffic is unknown now, or was unknown while users were affected. Empty
@@ -429,7 +429,7 @@ export function statusOf({ impact }: Pick<BalancerImpact, 'impact'>): Status {
   return IMPACTS[impact].status
 }
 
-/** True if failed requests are the worst impact. */
+/** True for the two impacts which mean that requests fail. */
 export function isFailing(impact: Impact): boolean {
   return impact === 'failing' || impact === 'failing-often'
 }

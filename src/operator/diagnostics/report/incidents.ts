@@ -29,10 +29,10 @@ export interface ImpactTally {
  */
 export interface Incident {
   readonly pool: string | undefined
-  /** Wall clock times of the first and the last sign. */
+  /** The wall clock time of the first impact on users. `lastMs` is the time of the last impact. */
   readonly sinceMs: number
   lastMs: number
-  /** The last time at which its fault went on. That can be long after `lastMs`. */
+  /** The last time at which the incident's fault still existed. This can be long after `lastMs`. */
   faultMs: number
   failed: number
   failedMs?: { readonly first: number; readonly last: number }
@@ -51,8 +51,8 @@ export interface Incident {
 
 const INCIDENTS_MAX = 1_000
 /**
- * Failed requests are counted with a delay. So they still belong to a cause up to this long after its
- * end.
+ * Failed requests are counted with a delay. So a fault still counts as their cause for this long after
+ * the fault has ended.
  */
 const LATE_MS = 3_000
 /**
@@ -79,8 +79,8 @@ export class Incidents {
   }
 
   /**
-   * Extends or begins the incident of a fault that alone proves that users are affected, such as a
-   * halted HAProxy. This incident has no pool.
+   * Extends or begins an incident without a pool. Use it for a fault that always affects users, such as
+   * a halted HAProxy.
    */
   ofCause(cause: AlertGroup, atMs: number, sinceMs = atMs): Incident {
     const last = this.#list.findLast(
@@ -93,7 +93,7 @@ export class Incidents {
     return this.#list.findLast(incident => incident.pool === pool)
   }
 
-  /** Lists the incidents of one fault: in all its pools, and each time that it has hurt users. */
+  /** Lists the incidents of one fault. A fault can affect several pools, and each pool several times. */
   ofFault(cause: AlertGroup | undefined, incident?: Incident): Incident[] {
     return this.#list.filter(other => other === incident || overlap(other.cause, cause))
   }

@@ -21,7 +21,7 @@ import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 
-/** The alerts that were firing when any balancer sent the last notification. */
+/** The last notification, with the alerts that were firing then. Any balancer may have sent it. */
 export interface Notified {
   /** Wall clock time. */
   readonly atMs: number
@@ -37,7 +37,7 @@ export interface NotifierInput {
   readonly unheard: readonly string[]
   /** True if no request was answered since the last one that failed. */
   readonly hasFailedLast: boolean
-  /** The number of balancers with `notify` whose names come before this one. */
+  /** This balancer's position among the balancers with `notify`, sorted by name. The first has 0. */
   readonly position: number
   /** The last messages that the other balancers know. */
   readonly notified: readonly Notified[]
@@ -78,7 +78,7 @@ const PEER_WAIT_MS = 5_000
 /** The pauses before a failed command runs again. The network may have been the cause. */
 const RETRY_BACKOFF = { minMs: 30_000, maxMs: 1_800_000 }
 const NAMED_MAX = 10
-/** The actor in the event log. */
+/** The `actor` of the event log records for the command `notify`. */
 export const NOTIFY = 'notify'
 /** The id under which the status `outage` is tracked like an alert. No real alert has this id. */
 const OUTAGE = ''
@@ -201,8 +201,9 @@ export class Notifier {
   }
 
   /**
-   * Stores a notification as the last one that was sent. Ignores it if its alerts are unchanged, because
-   * the same notification looks a little newer each time it returns from another balancer.
+   * Stores a notification as the last one that was sent. Does nothing if the stored notification has the
+   * same alerts. The times are not compared, because a notification looks a little newer each time
+   * another balancer sends it back.
    */
   #adopt(notified: Notified): void {
     if (JSON.stringify(notified.alerts) === JSON.stringify(this.#notified?.alerts)) return

@@ -14,13 +14,13 @@ interface Deps {
   readonly clock: Clock
 }
 
-/** A balancer's view, with wall clock times of this node in place of ages. */
+/** A balancer's view. Its ages are converted to times of this node's wall clock. */
 export type DatedBalancerView = NamedImpact &
   Pick<BalancerView, 'rate' | 'alerts' | 'notifies'> & { readonly notified: Notified | undefined }
 
 /**
- * The interval at which the other balancers are asked for their views, for each status. Polling is
- * needed because a request can get lost. A view expires after `VALID_REPEATS` intervals.
+ * The polling interval for the views of the other balancers. It depends on the status. Polling is needed
+ * because the announcement of a change can get lost. A view expires after `VALID_REPEATS` intervals.
  */
 const REPEAT_MS = { ok: 60_000, degraded: 10_000, outage: 2_000, unknown: 0 }
 /** A view expires after this many intervals of `REPEAT_MS`. */

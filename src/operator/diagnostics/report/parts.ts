@@ -296,9 +296,9 @@ export function sharedAddressesFor(
 }
 
 /**
- * Returns the providers' reports, with `docker` marked as `unknown` while the engine does not answer.
- * That provider still lists its last containers then, so the state is taken from the alert
- * `containers-unseen`.
+ * Returns the providers' reports. Marks the provider `docker` as `unknown` while the engine does not
+ * answer. The provider itself hides that fault, because it still lists its last containers. So this
+ * function looks for the alert `containers-unseen`.
  */
 export function providersFor(
   providers: readonly ReportProvider[],
@@ -363,7 +363,10 @@ export function routesFor(
   return [...rows.values()].map(same => same.reduce((a, b) => (endMsOf(b) < endMsOf(a) ? b : a)))
 }
 
-/** Lists the drains of operators, and the services that stop or start on purpose. */
+/**
+ * Lists the work in progress: drains that operators have started, and planned stops and starts of
+ * services.
+ */
 export function jobsFor(facts: Facts): ReportJob[] {
   const { drains, servers } = facts
   const stops = servers

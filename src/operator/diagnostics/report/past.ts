@@ -68,7 +68,8 @@ export class Past {
   }
 
   /**
-   * Writes a new summary to the event log. If only its numbers have changed, does so once a minute.
+   * Writes a changed summary to the event log. If only the numbers in the summary have changed, writes
+   * at most once a minute.
    * @param impact the worst impact on any balancer
    * @param isSymptom true if no alert names a cause
    */
@@ -155,8 +156,8 @@ function summaryIn({ status, title, impact, detail, sinceMs }: Summary): Summary
 }
 
 /**
- * Gives both summaries without trouble the same text. They differ only in whether requests came lately.
- * On a quiet site that changes from minute to minute, and is not worth a record.
+ * Replaces the summary `ALL_IS_WELL` by `NO_TROUBLE`. The two differ only in whether requests came
+ * lately. On a quiet site, that changes from minute to minute, and is not worth a record.
  */
 function withoutEvidence(summary: Summary): Summary {
   const isCalm = [ALL_IS_WELL, NO_TROUBLE].includes(summary.title)

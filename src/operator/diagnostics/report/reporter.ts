@@ -77,22 +77,24 @@ export interface ReporterDeps {
  */
 const PASS_PAUSE_MS = 50
 /**
- * Replaces `PASS_PAUSE_MS` above 1,000 servers. A pass then costs as much as a change in HAProxy, and
- * that change is more urgent.
+ * Used instead of `PASS_PAUSE_MS` if there are more than 1,000 servers. A pass then costs as much as a
+ * change in HAProxy, and such changes are more urgent.
  */
 const HUGE_PASS_PAUSE_MS = 200
-/** Up to this many servers are reported each second. Larger rings are reported less often. */
+/**
+ * The report of all servers is sent each second if there are at most this many. Otherwise less often.
+ */
 const SERVERS_PER_SECOND = 40
 /**
- * The upper limit of servers reported per second, which slows the reports of very large rings. A pass
- * over 5,000 servers reads 4 MB, and delays changes.
+ * At most this many servers are reported per second, on average. So very large rings get fewer reports.
+ * The reason: a pass over 5,000 servers reads 4 MB, and delays changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
 /** The time between two passes while there is no error, no job and no change. */
 const QUIET_PASS_SECONDS = 10
 /**
- * An agent with an alert is asked for its facts again after this time. `watched` applies while a
- * dashboard is open.
+ * An agent with an alert is asked for its facts again after this time. The time is `watched` while a
+ * dashboard is open, otherwise `unwatched`.
  */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
 /** `muster top` does not keep a stream open. After its request, the report counts as watched for this long. */
@@ -566,7 +568,10 @@ export class Reporter {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
   }
 
-  /** Returns the time between two reports of all servers: 1 to 5 s, and 25 s for 5,000 servers. */
+  /**
+   * Returns the seconds between two reports of all servers. Up to 1,000 servers, these are 1 to 5 s.
+   * With 5,000 servers, they are 25 s.
+   */
   #secondsForAllServers(): number {
     const servers = this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
@@ -578,7 +583,7 @@ function reportedBy({ balancer: node, alerts }: DatedBalancerView): ReportedAler
   return alerts.map(alert => ({ ...alert, node }))
 }
 
-/** HAProxy does not answer while it starts again. */
+/** Ignores a `MusterError`, and throws all other errors. HAProxy does not answer while it restarts. */
 function ignoreHaproxyError(failure: unknown): undefined {
   if (!(failure instanceof MusterError)) throw failure
   return undefined

@@ -1,4 +1,4 @@
-/** Makes the summary of the ring from what each balancer says of its users. */
+/** Makes the summary of the ring. Its input is the impact on users that each balancer reports. */
 import { EVIDENCE, type Summary } from '../../../cluster/api/index.ts'
 import { formatAge, formatCount, ifKnown, say, sumOf, utc } from '../../../base/tools/index.ts'
 import { inSentence } from '../alerts/groups.ts'
@@ -12,7 +12,10 @@ export interface Gap {
   readonly untilMs: number
 }
 
-/** The impact on the users of a balancer, with its name and its last gap. The texts can come from another agent. */
+/**
+ * The impact on one balancer's users, plus the balancer's name and its last `Gap`. The texts can come
+ * from another agent.
+ */
 export type NamedImpact = BalancerImpact & {
   readonly balancer: string
   readonly gapSinceMs?: number | undefined
@@ -30,7 +33,7 @@ const APART_MS = 3_000
  */
 const NOTABLE_GAP_MS = 5_000
 
-/** The sentence about users while no request shows an impact. */
+/** The summary's sentence about users, for times when no request shows that users are affected. */
 const UNAFFECTED: Readonly<Record<Evidence, string>> = {
   stall: 'Requests come in, but are not answered yet.',
   answers: 'Users are not affected.',
@@ -40,7 +43,8 @@ const UNAFFECTED: Readonly<Record<Evidence, string>> = {
 /**
  * Makes the ring's summary. The text comes from the balancer with the worst impact. The counts are
  * summed over the balancers that had the fault at the same time.
- * @param all at least one balancer. The first one wins a tie, and its text gets no "Seen by"
+ * @param all the impacts of one or more balancers. The first balancer wins a tie. If another balancer
+ *   supplies the text, the summary names it: "Seen by lb-2"
  */
 export function summaryOf(all: readonly NamedImpact[]): Summary {
   const worst = all.toSorted(worstFirst)[0] as NamedImpact

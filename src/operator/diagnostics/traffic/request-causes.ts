@@ -11,7 +11,10 @@ const KEPT_MAX = 200
  */
 const PATH_LENGTH_MAX = 80
 
-/** Remembers why requests have ended early in the last ten minutes, so that a sentence can name them. */
+/**
+ * Remembers the requests that have ended early in the last ten minutes, and why. Messages can then name
+ * these requests.
+ */
 export class RequestCauses {
   /** The newest is last. */
   #requests: readonly (AccessRecord & Pick<RequestCause, 'code'>)[] = []

@@ -25,8 +25,8 @@ export interface AllMetrics {
 }
 
 /**
- * Missing time counts as a gap from this length. A sample belongs to the step in which it ends, so even
- * a complete step can lack one or two samples.
+ * A step has a gap only if at least this much time was not measured. Even a complete step can lack one
+ * or two samples, because a sample belongs to the step in which it ends.
  */
 const GAP_MS_MIN = 3_000
 const REQUESTS_LISTED = 20

@@ -1,4 +1,4 @@
-/** Says what the metrics of traffic lack. */
+/** The sentences that say which data is missing from the traffic metrics. */
 import { formatAge, joinNames } from '../../../base/tools/index.ts'
 
 const ABSENCES = {

@@ -66,7 +66,7 @@ export class Silence {
     return this.#silence?.wereVisitors ? [{ code: 'no-requests', rate: this.#silence.rate }] : []
   }
 
-  /** Returns traffic that has stopped without raising an alert. Each stop is returned only once. */
+  /** Returns the last sudden stop of traffic that has raised no alert. Returns each stop only once. */
   takeNews(): EndedTraffic | undefined {
     const news = this.#news
     this.#news = undefined

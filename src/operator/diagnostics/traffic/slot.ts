@@ -30,7 +30,7 @@ export interface Tally {
 }
 
 export interface Slot {
-  /** The wall clock time of its first sample. */
+  /** The wall clock time of the slot's first sample. */
   readonly atMs: number
   /** The time in which requests were counted. Less than the step if the agent did not run all the time. */
   measuredMs: number
@@ -46,8 +46,9 @@ export const POOLS_MAX = 2_000
 /** For each pool, at most this many kinds of failures, and this many slow paths, are kept in memory. */
 const FAILURES_MAX = 64
 /**
- * The limits for the kinds of failures in a serialized slot. Its pools share `together` equally, but
- * each pool's limit stays between `min` and `max`. Slow paths get half of that limit.
+ * Limits how many kinds of failures a serialized slot keeps for each pool. The limit is `together`
+ * divided by the number of pools, but stays between `min` and `max`. The limit for slow paths is half as
+ * high.
  */
 const WRITTEN_FAILURES = { min: 4, max: 24, together: 96 }
 

@@ -47,7 +47,9 @@ export const OwnMetrics = z.object({
   sinceMs: count.optional(),
   /** One slot for each step, with only the pool of the question, and without failures. */
   steps: z.array(SlotJson).max(SLOTS_MAX),
-  /** One slot for each short step, with the counts of all pools. Empty unless they are asked for. */
+  /**
+   * One slot for each `shortStepMs`, with the counts of all pools. Empty unless the query sets `each`.
+   */
   shortSteps: z.array(SlotJson).max(SLOTS_MAX),
   /** The whole range. */
   whole: SlotJson,
@@ -67,9 +69,9 @@ export function ownMetricsJson({ steps, shortSteps, whole, ...rest }: OwnMetrics
 
 export interface MetricQuery {
   readonly range: Range
-  /** Default: all. */
+  /** The pool to report on. Default: all pools together. */
   readonly pool?: string | undefined
-  /** True to get the short series of each pool, too. */
+  /** If true, the answer also has `shortSteps`: a coarser time series for each pool. */
   readonly each?: boolean | undefined
 }
 

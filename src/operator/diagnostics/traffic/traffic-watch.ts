@@ -16,14 +16,15 @@ import { Silence } from './silence.ts'
 /** The time window of the requests that determine the status. It holds ten samples. */
 export const WINDOW_MS = 9_500
 /**
- * The thresholds for the status `outage`: at least `shareMin` of a pool's requests fail. With fewer than
- * `countMin` failures, `shareOfFewMin` applies instead, because a scanner can cause one or two failures.
+ * The status is `outage` if at least `shareMin` of a pool's requests fail. If fewer than `countMin`
+ * requests fail, the share must reach `shareOfFewMin`, because a scanner can cause one or two failures.
  */
 const FAILED = { shareMin: 0.05, countMin: 3, shareOfFewMin: 0.25 }
 /**
- * Abandoned requests and stalled uploads count towards `outage` only from this threshold: this many
- * client addresses in 10 s, or this many abandoned requests while the pool sends no answer. So one
- * impatient visitor causes no `outage`.
+ * One impatient visitor must not cause the status `outage`. So abandoned requests and stalled uploads
+ * count as failures only in two cases:
+ * - They come from at least this many client addresses in 10 s.
+ * - At least this many requests are abandoned while the pool sends no answer.
  */
 const ABANDONED_MIN = 3
 /**

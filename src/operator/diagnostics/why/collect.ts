@@ -48,8 +48,11 @@ const NODE_RECORDS = ['receipt', 'command', 'guard', 'outlier', 'service', 'addr
 /**
  * Collects the facts about a search term.
  * @param searchTerm a name or an address. Undefined means this node, and all servers that it knows
- * @param isQuick if true, probes no server, skips the event log, and reads the configuration files only
- * after an error. Also uses the last answers of other agents instead of asking them
+ * @param isQuick if true, saves time in four ways:
+ * - It probes no server.
+ * - It skips the event log.
+ * - It reads the configuration files only after an error.
+ * - It uses the last answers of other agents instead of asking them.
  */
 export async function collectFacts(
   sources: Sources,
@@ -163,7 +166,8 @@ function defaultPoolOf({ balancer }: Sources): string {
 
 /**
  * Asks the agents of `members`. If this node is not a balancer, also asks the balancers.
- * @param searchTerm undefined: asks members for all they know, and balancers about this node
+ * @param searchTerm the subject of the question. Without it, a balancer asks the members for all their
+ *   facts, and any other node asks about itself
  */
 async function askOthers(
   sources: Sources,

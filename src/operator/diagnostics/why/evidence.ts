@@ -25,8 +25,8 @@ import { toSentence } from '../alerts/to-sentence.ts'
 import { scaleReport } from './scale.ts'
 
 /**
- * Up to this many servers, services or members are all shown. Of a longer list, only the entries with a
- * problem are shown.
+ * A list of servers, services or members is shown in full if it has at most this many entries. A longer
+ * list shows only the entries with a problem.
  */
 const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
@@ -184,7 +184,10 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
   return block('drain', drain.server, node, facts)
 }
 
-/** Returns the block of facts for a detection. Its field `acts` says what outlier detection is doing. */
+/**
+ * Returns the block of facts for one report of outlier detection. In the block, the field `acts` says
+ * what the detector is doing.
+ */
 function detectionEvidence(node: string, report: Detection): WhyEvidence {
   const { detector, pool, server } = report
   return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })

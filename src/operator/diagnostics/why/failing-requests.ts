@@ -6,7 +6,8 @@ import { type AllMetrics, failuresOf } from '../traffic/ring-metrics.ts'
 const POOLS_MAX = 4
 
 /**
- * Picks the failed and the slow requests that concern a question: all of a site or pool, or those of one server.
+ * Picks the failed and the slow requests for the search term. For a site or pool, picks all of them. For
+ * a server, picks only that server's failed requests.
  * @returns one list for each pool with such requests
  */
 export function failingRequests(all: AllMetrics, facts: Facts): FailureList[] {

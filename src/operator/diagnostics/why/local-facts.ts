@@ -228,12 +228,15 @@ function addTraffic(a: Traffic, b: Traffic): Traffic {
 }
 
 /**
- * The target of a probe. `acceptsAnyStatus` is true if the check has an `expect`, because only HAProxy
- * evaluates that setting.
+ * The target of a probe. `acceptsAnyStatus` is true if the pool's health check has `expect`. The probe
+ * cannot judge the HTTP status then, because only HAProxy evaluates `expect`.
  */
 type Target = ProbeTarget & { readonly acceptsAnyStatus?: boolean }
 
-/** Returns a probe like HAProxy's check, unless that needs TLS or the PROXY protocol. */
+/**
+ * Returns the target for a probe that imitates HAProxy's health check. Undefined if the pool uses TLS or
+ * the PROXY protocol.
+ */
 function checkTarget(pool: PoolSettings | undefined, server: ServerStatus): Target | undefined {
   if (pool === undefined || pool.server_tls !== null || pool.send_proxy !== null) return undefined
   const { http, host, expect, port } = pool.check
@@ -288,7 +291,8 @@ export function environmentsOf({ services, serf }: Sources): HostEnvironment[] {
 
 /**
  * Hashes a value, so that hosts can compare it.
- * @param ownWords this host's name and address. They differ on purpose, so they are removed first
+ * @param ownWords this host's name and address. They are removed from the value first, because they are
+ *   expected to differ between hosts
  */
 function digestOf(value: string, ownWords: readonly string[]): string {
   const words = ownWords.map(word => word.replaceAll(/\W/g, '\\$&')).join('|')

@@ -17,15 +17,15 @@ const TIMEOUT_MS = 2_000
 /** The number of agents that are asked in one round. */
 const ASKED_MAX = 16
 /**
- * The age at which a healthy agent is asked again: at least 5 s. It grows with the ring, so that at most
- * two healthy agents are asked per second.
+ * A healthy agent is asked again when its answer is this old: `perMember` for each member, but at least
+ * `min`. So at most two healthy agents are asked per second.
  */
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
 /** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 
 interface Known {
-  /** The state of the member at the last question, as `askDue` writes it. */
+  /** The member's state when it was last asked, as JSON: its tags, and whether a server is down. */
   readonly state: string
   readonly askedAtMs: number
   /** The number of questions so far. */
@@ -66,8 +66,9 @@ export class OtherAgents {
   }
 
   /**
-   * Asks for the facts about a search term, with probes. Never throws.
-   * @returns `silent`: the nodes that have not answered. Empty without a ring key
+   * Asks `nodes` for their facts about the search term `what`, with probes. Never throws. Asks nobody if
+   * this agent has no ring key.
+   * @returns the `answers`, and in `silent` the asked nodes that have not answered
    */
   async askAbout(nodes: readonly string[], what: string) {
     const { peers } = this.#deps

@@ -25,7 +25,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
   return endpoints.some(endpoint => matchesServer(searchTerm, { name, ip, ...endpoint }))
 }
 
-/** Converts a search term to the name that the event log uses for one of these servers. */
+/** Finds the server in `servers` that a search term means. Returns its name in the event log. */
 export function nameInEventLog(
   searchTerm: string,
   servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],

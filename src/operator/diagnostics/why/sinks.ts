@@ -50,7 +50,7 @@ export class SinkWatch {
     this.#deps = deps
   }
 
-  /** Returns the sinks of this host for other agents. */
+  /** Returns the status of this host's sinks, in the form that is sent to other agents. */
   told(): ToldStatus[] {
     return this.#own().map(sink => ({ ...sink, target: undefined }))
   }

@@ -4,7 +4,7 @@ import { type LabeledServerStatus, coversHost, coversPath } from '../../../balan
 import type { Facts } from '../alerts/facts.ts'
 import type { Sources } from './sources.ts'
 
-/** For example `https://shop.example.org:8443/api`. */
+/** Matches a host name or URL, such as `https://shop.example.org:8443/api`. Captures host and path. */
 const SITE = /^(?:https?:\/\/)?([*\w.-]+?)\.?(?::\d+)?(\/[^?#]*)?(?:[?#].*)?$/
 
 export type SiteMatches = Required<Pick<Facts, 'containers' | 'routes'>>

@@ -111,7 +111,7 @@ function alertReport(alert: Alert, { sinceOf }: Sources): AlertReport {
   return { code: codeOf(alert), subject, level, sinceMs, sentence: sentenceOf(alert) }
 }
 
-/** Returns the alert `gone` if only the event log still contains the name. */
+/** Returns the alert `gone` if the search term no longer exists, but the event log shows that it did. */
 function goneAlert(facts: Facts): Alert | undefined {
   if (lastProofOfExistence(facts) === undefined) return undefined
   const name = nameInEventLog(facts.searchTerm ?? '', facts.servers)

@@ -270,8 +270,8 @@ function ownOption(
 }
 
 /**
- * Tells whether members join as backups. One active server with backups is often a database, which must not
- * get a second writer.
+ * True if members join as backups. They do so if the backend has backups and at most one active server.
+ * Such a backend is often a database, which must not get a second writer.
  */
 function areMembersBackups({ servers }: Backend): boolean {
   const active = servers.filter(isActive)

@@ -1,8 +1,9 @@
 /**
- * What a member's line does with an option of the server that is its model:
- * - `same`: it has the option, too
- * - `own`: it has a value of its own
- * - `none`: it lacks the option, which is about one server's state, its identity or its host name
+ * The `server` line of a member is copied from an existing line, the model. This type says what happens
+ * to an option of the model:
+ * - `same`: the member gets the same option.
+ * - `own`: the member gets the option with its own value.
+ * - `none`: the option is left out. It describes one server's state, identity or host name.
  */
 export type Inheritance = 'same' | 'own' | 'none'
 

@@ -104,7 +104,7 @@ const VARIABLES = `HAProxy now gets its variables from the agent. If it had thes
 const OWN_VARIABLE =
   /^HAPROXY_(?:LOCALPEER|CFGFILES|MWORKER|CLI|MASTER_CLI|STARTUP_VERSION|BRANCH|\w+_LOG_FMT)$/
 
-/** Finds the variables that HAProxy gets from its environment, each at its first line. */
+/** Finds the environment variables that the file uses. Reports each variable once, at its first use. */
 function variables(lines: readonly CfgLine[]): Remark[] {
   const known = new Set<string>()
   return lines.flatMap(line => {
@@ -156,8 +156,8 @@ const FILES: readonly { readonly pattern: RegExp; readonly base?: string }[] = [
 ]
 
 /**
- * Returns remarks that keep relative paths working. Under Muster, HAProxy's file and its working
- * directory are in other folders. So the template names the old folder with `default-path origin`.
+ * Returns remarks that keep relative paths working. Muster moves HAProxy's configuration file and
+ * working directory to other folders. So the template names the old folder with `default-path origin`.
  */
 function relativeFiles(lines: readonly CfgLine[], home: string): Remark[] {
   const patterns = FILES.filter(({ base }) => !lines.some(({ words }) => base && words[0] === base))

@@ -18,15 +18,18 @@ import {
 } from './sections.ts'
 import { surroundingsOf } from './surroundings.ts'
 
-/** A part of the template. It renders to one line if each pool has one member. */
+/**
+ * A part of the template: one line, or a loop over the members of a pool. With one member in each pool,
+ * each part renders to exactly one line.
+ */
 interface Part {
   readonly text: string
   readonly origin: CfgLine
 }
 
 /**
- * Makes a template from a haproxy.cfg: the same text, and in each backend a loop over the members
- * of a pool. A line is copied as it is, unless a remark replaces it, and each remark is a difference.
+ * Makes a template from a haproxy.cfg. The template has the same text, and each backend gets a loop over
+ * the members of a pool. Only a `Remark` can change a line, and each remark is reported as a difference.
  */
 export function importHaproxy({ path, text }: SourceFile): Imported {
   const lines = linesOf(text)
@@ -124,9 +127,9 @@ function keepIdleConnections(section: CfgSection): Remark[] {
 const SUMMARY = /^(?:Error\(s\) found|Fatal errors found|Failed to initialize server)/
 
 /**
- * Turns all alerts of `haproxy -c` into differences. It leaves out the lines below an alert, in which HAProxy
- * repeats the file's line.
- * @param name the name of the rendered file in `output`
+ * Turns all alerts of `haproxy -c` into differences. Below an alert, HAProxy repeats the faulty line of
+ * the file. That repetition is left out.
+ * @param name the name by which `output` refers to the rendered file
  */
 function refusalsIn(
   output: string,

@@ -16,7 +16,10 @@ export interface FileLine {
  */
 export type LeftOut = readonly [keys: RegExp, effect: ImportEffect, advice: string]
 
-/** Muster cannot convert a value. The message is the advice, and has no part of the value. */
+/**
+ * Thrown if Muster cannot convert a value. The message tells the operator what to do. It never quotes
+ * the value.
+ */
 export class Refusal extends Error {}
 
 const UNKNOWN: LeftOut = [

@@ -87,8 +87,8 @@ export function userForFile(
 }
 
 /**
- * Reports each file that a user other than root can change. Call it if these files make root run a
- * command.
+ * Reports each file that a user other than root can change. Call it for files that define commands which
+ * run as root.
  */
 export function checkFilesOfRoot(
   account: LineAccount,

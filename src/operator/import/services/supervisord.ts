@@ -196,8 +196,9 @@ function expand(
 }
 
 /**
- * Returns the values for `%(ENV_NAME)s` in a line. supervisord inherits the variables of the user
- * who starts it. Muster knows only the usual values, and the operator must accept them.
+ * Returns the values for `%(ENV_NAME)s` in a line. supervisord inherits these variables from the user
+ * who starts it, so Muster cannot know them. Muster uses the usual values, and asks the operator to
+ * accept them.
  * @param given the variables that the file sets
  */
 function environmentFor(

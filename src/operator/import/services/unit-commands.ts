@@ -10,8 +10,8 @@ export interface UnitCommand {
   /** The program and its arguments, with the present values of variables. */
   readonly words: readonly string[]
   /**
-   * The command for `muster.yaml`. It keeps references such as `$NAME` if the shell expands them as
-   * systemd does. Otherwise it has their present values.
+   * The command for `muster.yaml`. Variables such as `$NAME` stay in it if the shell expands them as
+   * systemd does. Otherwise they are replaced by their present values.
    */
   readonly command: string | readonly string[]
   readonly mayFail: boolean

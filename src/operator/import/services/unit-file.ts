@@ -22,7 +22,7 @@ export interface UnitFile {
   readonly prefix: string
   /** The instance name: `eu` in `shard@eu.service`. Empty for a template. Undefined for a plain unit. */
   readonly instance: string | undefined
-  /** Where its drop-ins, sockets and timers can be. */
+  /** The directories that can hold the unit's drop-ins, sockets and timers. */
   readonly directories: readonly string[]
   readonly lines: readonly FileLine[]
 }
@@ -38,7 +38,10 @@ export interface Unit extends UnitFile {
   readonly expand: (text: string) => string
   /** Takes all lines with these keys in `[Service]`. @returns the last one, which counts */
   readonly last: (...keys: string[]) => FileLine | undefined
-  /** Takes all lines with this key in `[Service]`. @returns those after the last empty one, which resets the list */
+  /**
+   * Takes all lines with this key in `[Service]`. A line with an empty value resets the list.
+   * @returns the lines after the last reset
+   */
   readonly list: (key: string) => FileLine[]
 }
 

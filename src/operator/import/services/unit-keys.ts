@@ -174,7 +174,7 @@ export function leftOutOfUnit({ section, value }: FileLine): readonly LeftOut[] 
   return section === 'Install' ? INSTALL : []
 }
 
-/** A pattern for the systemd targets that the boot reaches anyway when the agent starts. */
+/** Matches the usual systemd targets of a boot. They are reached anyway when the agent starts. */
 const BOOT = String.raw`((network(-online)?|local-fs|basic|sysinit|syslog|multi-user|default)\.target\s*)*`
 
 /**

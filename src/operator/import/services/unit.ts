@@ -29,7 +29,7 @@ const TIMEOUT_MS = 90_000
 const AGENT_STOP_MS = 150_000
 const MEM_LIMIT_MIB_MIN = 6
 
-/** Takes over a unit of the system, with its drop-ins. */
+/** Imports a systemd system unit, with its drop-ins. */
 export function importUnit(file: SourceFile, host: ImportHost): Imported {
   const unit = openUnit(file, host)
   const { account } = unit
@@ -328,7 +328,7 @@ const DIRECTORIES = {
   Configuration: '/etc',
 }
 
-/** Returns the steps that make the directories of `RuntimeDirectory=` and its like. */
+/** Returns the steps that make the directories of `RuntimeDirectory=`, `StateDirectory=` and so on. */
 function directoriesOf(unit: Unit, { user, group }: Owner) {
   const { account, expand } = unit
   const [steps, owned, variables]: [ReturnType<typeof stepOf>[], string[], Record<string, string>] = [

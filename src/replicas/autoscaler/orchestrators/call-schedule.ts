@@ -6,8 +6,8 @@ const PAUSE_MS_MIN = 1_000
 /** The initial pause before a call is repeated because it has failed, or because a server was lost. */
 const RETRY_MS = 2_000
 /**
- * The initial pause before a call is repeated because its servers have not all appeared. A machine needs
- * at least this long to start.
+ * A call is repeated if servers are still missing. This is the pause before the first repetition. A
+ * machine needs at least this long to start.
  */
 const START_MS = 30_000
 const PAUSE_MS_MAX = 300_000
@@ -23,7 +23,9 @@ export class CallSchedule {
   #servers = 0
   #last: { readonly desired: number; readonly isDone: boolean; readonly endMs: number } | undefined
   #repeats = 0
-  /** The time at which a needed server was first lost, since the last call began. */
+  /**
+   * The time at which the pool lost a server that it needs. Only the first loss after each call counts.
+   */
   #lostAtMs: number | undefined
   #completeSinceMs: number | undefined
 

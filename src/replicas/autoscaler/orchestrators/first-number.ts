@@ -5,8 +5,8 @@ const SEARCH_MS = 35_000
 
 /**
  * Finds out how many replicas a pool has when its balancer starts. The orchestrator is not called until
- * that number is known. A call with `min` would remove the servers that the balancer has not seen yet.
- * Pure.
+ * that number is known. An earlier call would ask for only `min` replicas, and so remove the servers
+ * that the balancer has not seen yet. Pure.
  */
 export class FirstNumber {
   readonly #endMsMax: number
@@ -33,8 +33,8 @@ export class FirstNumber {
   }
 
   /**
-   * Sets the replica count that the orchestrator has reported. This shortens the wait, because only the
-   * other balancers may still be unknown.
+   * Sets the replica count that the orchestrator has reported. This shortens the wait: the balancer no
+   * longer needs to find the servers, only the other balancers.
    */
   take(replicas: number, nowMs: number): void {
     this.#number = replicas

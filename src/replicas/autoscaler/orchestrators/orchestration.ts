@@ -41,7 +41,7 @@ interface OrchestrationDeps {
   readonly onSettings: (listener: () => void) => () => void
   readonly status: () => Pick<BalancerStatus, 'pools'>
   readonly orchestratorOf: (pool: string, command: string) => Orchestrator
-  /** Returns the workload of the pool's orchestrator, as soon as its provider runs. */
+  /** Returns a pool's workload in its orchestrator. Undefined until the pool's provider runs. */
   readonly workloadOf: (pool: string) => Workload | undefined
   /** The file that keeps the numbers for the next agent. */
   readonly path: string

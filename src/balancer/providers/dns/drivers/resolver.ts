@@ -46,8 +46,8 @@ export class NameServers implements Disposable {
 
   /**
    * Resolves a name to its addresses. `ttl` is in seconds.
-   * @param type default: A, or AAAA if the name has no A record. So a host with both becomes only one
-   * server
+   * @param type the record type. By default, AAAA is used only if the name has no A record. So a host
+   * with both types of records becomes only one server
    */
   async addresses(name: string, type?: 'A' | 'AAAA'): Promise<{ address: string; ttl: number }[]> {
     const ask = type === 'AAAA' ? 'resolve6' : 'resolve4'

@@ -1,4 +1,7 @@
-/** One session with one server of ZooKeeper. It is never resumed: after a failure, its owner opens a new one and reads all again. */
+/**
+ * One session with one ZooKeeper server. A failed session is never resumed: the caller opens a new
+ * session, and reads all data again.
+ */
 import { connect, type Socket } from 'node:net'
 import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import {

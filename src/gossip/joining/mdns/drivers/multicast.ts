@@ -119,10 +119,9 @@ export class MulticastSockets implements Multicast {
   }
 
   /**
-   * Closes the sockets of deleted interfaces. All IPv4 interfaces share one socket with at
-   * most 20 group memberships (igmp_max_memberships), and a deleted interface keeps its
-   * membership. So the shared socket is also closed after a deletion. `#receiveQueriesOn`
-   * opens a new one.
+   * Closes the sockets of deleted interfaces. If an IPv4 interface was deleted, this closes the socket
+   * that all IPv4 interfaces share, and `#receiveQueriesOn` opens a new one. Otherwise the deleted
+   * interface would keep one of the socket's 20 group memberships (igmp_max_memberships).
    */
   #closeOldResponders(links: readonly Link[]): void {
     const neededKeys = new Set(links.map(link => link.socketKey))

@@ -105,8 +105,8 @@ class RemoteSerf implements GossipBackend {
   /** The tags that Muster has set, without Serf's own. */
   #tags: Tags
   /**
-   * The names of all tags that Muster has set since its start. They show which tags must be removed
-   * from Serf.
+   * The names of all tags that Muster has set since its start. If one of these tags is no longer in
+   * `#tags`, it must be removed from Serf.
    */
   readonly #tagNames: Set<string>
   #state: SerfState = 'alive'

@@ -18,7 +18,7 @@ import {
 import { type Reply, ReplyReader } from '../reply-reader.ts'
 
 export interface CallOptions {
-  /** With 0, there is no limit. Default: `answerTimeoutMs` of the connection. */
+  /** The time limit for the answer. 0 means no limit. Default: `answerTimeoutMs` of the connection. */
   readonly timeoutMs?: number
   /** Receives the records that the agent sends after the answer. */
   readonly feed?: Feed<Fields>

@@ -14,8 +14,9 @@ const UNSENT_BYTES_MAX = 1024 * 1024
 
 interface RpcServerConfig<Bind> {
   /**
-   * An address, or the path of a unix socket. Port 0 takes any free port. Use a loopback address, since
-   * RPC is not encrypted. The socket gets the mode 0600, and replaces an earlier one.
+   * Where the server listens:
+   * - A TCP address. Use loopback, because RPC is not encrypted. Port 0 takes any free port.
+   * - The path of a unix socket. The socket gets the mode 0600, and replaces an older socket there.
    */
   readonly bind: Bind
   /** The key that clients have to send. By default, they need no key. */

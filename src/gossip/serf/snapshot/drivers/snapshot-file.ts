@@ -87,7 +87,10 @@ export class SnapshotFile {
     this.#writeSoon()
   }
 
-  /** Sets the member clock. Only its latest value is written, because most messages change it. */
+  /**
+   * Sets the Lamport clock for join and leave messages. Most messages change this clock, so only its
+   * latest value is written.
+   */
   setClock(time: LTime): void {
     if (time === this.#memberClock) return
     this.#memberClock = time
@@ -186,7 +189,7 @@ export class SnapshotFile {
     else if (isUrgent) await this.#file.sync()
   }
 
-  /** Writes the whole file after an error or dropped lines. */
+  /** Writes the whole file again. This is needed after a write has failed or lines were dropped. */
   async #rewrite(isUrgent: boolean): Promise<void> {
     this.#pending = ''
     if (!isUrgent && this.#deps.clock.nowMs() < this.#retryAtMs) return

@@ -21,7 +21,10 @@ const MAPPING_ERRORS = [
   'document_parsing_exception',
   'strict_dynamic_mapping_exception',
 ]
-/** Matches an `illegal_argument_exception` that is about the record. The others are about the index. */
+/**
+ * Matches the reason of an `illegal_argument_exception` if the record is at fault. Any other reason
+ * means that the index is at fault.
+ */
 const MAPPING_WORDS = /immense term|Limit of total fields|^mapper \[/
 
 const Item = z.object({

@@ -15,7 +15,10 @@ const DIRECTORY_MODE = 0o750
 const { O_APPEND, O_CREAT, O_NOFOLLOW, O_NONBLOCK, O_RDWR } = constants
 /** The flags for opening the file. Without O_NONBLOCK, opening a device could block for ever. */
 const OPEN_FLAGS = O_RDWR | O_APPEND | O_CREAT | O_NOFOLLOW | O_NONBLOCK
-/** The maximum length of a line. The longest record takes fewer bytes as JSON. */
+/**
+ * The most bytes that are read to find the start of the file's last line. Even the longest record is
+ * shorter than this as JSON.
+ */
 const LINE_BYTES_MAX = 2 ** 20
 /**
  * The number of leading bytes that distinguish Muster's lines from other text. Muster's lines begin with
@@ -123,7 +126,10 @@ async function readEnd(file: FileHandle, size: number, bytesMax: number): Promis
   return buffer.subarray(0, bytesRead)
 }
 
-/** Appends the lines and syncs, because the position is saved next. If a full disk takes only a part of the lines, that part is removed. */
+/**
+ * Appends the lines and syncs them to disk, because the caller then saves them as shipped. If the disk
+ * is full and only a part was written, that part is removed.
+ */
 async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
   try {
     await file.appendFile(lines)
@@ -134,7 +140,10 @@ async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): P
   }
 }
 
-/** Shortens the file. It never makes it longer, because logrotate's `copytruncate` may have emptied it meanwhile. */
+/**
+ * Truncates the file to `size`, unless it is already shorter. logrotate's `copytruncate` may have
+ * emptied the file, and `truncate` would then make it longer.
+ */
 async function shorten(file: FileHandle, size: number): Promise<void> {
   if ((await file.stat()).size > size) await file.truncate(size)
 }

@@ -1,6 +1,6 @@
 /**
- * The HTTP code that the sinks `elasticsearch` and `otlp` share: login, gzip, request size limits, and
- * `Retry-After`.
+ * The sinks `elasticsearch` and `otlp` share this HTTP client. It handles login, gzip, request size
+ * limits, and `Retry-After`.
  */
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
@@ -26,18 +26,21 @@ import type { Rejected } from '../../sink.ts'
  */
 const BATCH_RECORDS_MAX = 2_000
 /**
- * A record of at most this length is never dropped as too large. If a target refuses it with 413, the
- * target's size limit is wrong, so the record is tried again.
+ * A record with a text up to this length is never dropped as too large. If a target answers 413 to such
+ * a short record, the target's size limit is wrong. So the record is sent again.
  */
 const SHORT_TEXT_LENGTH = 1_024
 const RETRY_AFTER_MS_MAX = 300_000
-/** The timeout of a request. The loop that calls a sink has a shorter deadline. */
+/**
+ * The timeout of a request. Usually the shorter timeout of `copyLog`, which calls the sink, ends it
+ * first.
+ */
 const ANSWER_MS_MAX = 60_000
 /** The maximum size of an answer: 2 KiB for each record of a batch. */
 const ANSWER_BYTES_MAX = 4 * 2 ** 20
 /**
- * The system users under which packages run their log servers. A local port of these users may receive
- * the password or token without TLS.
+ * The system users that usually run log servers. If one of these users listens on a local port, the
+ * password or token may be sent to that port without TLS.
  */
 const SERVER_USERS = ['elasticsearch', 'opensearch', 'otelcol', 'otelcol-contrib', 'loki', 'alloy']
 

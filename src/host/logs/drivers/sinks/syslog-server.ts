@@ -1,4 +1,8 @@
-/** The sink `syslog` of `log.ship`: messages of RFC 5424, by RELP or with octet counting (RFC 6587). */
+/**
+ * The sink `syslog` of the setting `log.ship`. It sends messages in the format of RFC 5424. It uses
+ * either the protocol RELP, or plain syslog with a length before each message (octet counting, RFC
+ * 6587).
+ */
 import { connect, isIP, type Socket } from 'node:net'
 import {
   assert,

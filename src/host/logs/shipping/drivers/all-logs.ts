@@ -33,11 +33,11 @@ export class AllLogs implements LogSource<LogRecord> {
   readonly #host: HostLogs
   readonly #deps: Deps
   readonly #filter: Pick<SinkSpec, 'onlyLog'>
-  /** The positions after the last page, which the sink may not have yet. */
+  /** The position in each log after the last page that was read. That page may still be unconfirmed. */
   #read: Positions | undefined
   #reportedLostBytes = 0
   #gapsWithoutSize = 0
-  /** The number of logs that still had more lines after filling their share of the last page. */
+  /** The number of logs that had more lines than fitted into the last page. At least 1. */
   #busyCount = 1
   #turn = 0
   #historyTried = { lastIndex: -1, atMs: 0 }

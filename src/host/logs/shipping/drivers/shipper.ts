@@ -62,8 +62,8 @@ export class Shipper {
 
   /**
    * Stops shipping.
-   * @param lastLines the time limit for the remaining lines. Undefined if the services keep running, so
-   *   the next agent sends their lines
+   * @param lastLines the time limit for sending the remaining lines. Omit it if the services keep
+   *   running. The next agent then sends those lines
    */
   stop(lastLines?: LastLines): Promise<void> {
     this.#isEnded = true

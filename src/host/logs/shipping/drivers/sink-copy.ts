@@ -13,8 +13,8 @@ import { readPosition, savePosition } from './position-file.ts'
 
 const WRITE_MS_MAX = 30_000
 /**
- * The time that a page in flight gets to finish when a sink's settings change, or when the next agent
- * takes over. Without it, that page would be sent twice.
+ * The time that a stopping copy gets to finish sending its current page. Without this time, the page
+ * would be sent twice. A copy stops when the sink's settings change, or at a handover.
  */
 const PAGE_MS = 250
 const CANNOT_SAVE =
@@ -23,7 +23,7 @@ const CANNOT_SAVE =
 /** The time limit for shipping the remaining lines after the services have ended. */
 export interface LastLines {
   readonly msMax: number
-  /** When this signal aborts, only `PAGE_MS` more are allowed. */
+  /** Shortens the time limit: shipping ends at most `PAGE_MS` after this signal aborts. */
   readonly hurry: AbortSignal
 }
 
@@ -107,7 +107,10 @@ export class SinkCopy {
     this.#run = { settings, sink, health, stop, timeUp, ended: ended.finally(() => sink.close?.()) }
   }
 
-  /** Ends the copy. Without `lastLines`, it only finishes the page that is on its way. */
+  /**
+   * Stops copying. With `lastLines`, it first sends the remaining lines, within that time limit. Without
+   * `lastLines`, it finishes only the page that is being sent.
+   */
   async stop(lastLines?: LastLines): Promise<void> {
     if (this.#run === undefined || this.#source === undefined) return
     const { stop, timeUp, ended } = this.#run

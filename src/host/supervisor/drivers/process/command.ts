@@ -13,8 +13,8 @@ export interface SpawnCommand {
 }
 
 /**
- * The default environment of each process. Its output goes to a file, so Python would buffer its lines,
- * and lose them when it is stopped.
+ * The default variables of each process. Python buffers output that goes to a file, and loses the
+ * buffered lines when it is stopped. `PYTHONUNBUFFERED` prevents that.
  */
 const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
 /** A wrapper that enters the directory in its first argument, and runs the other arguments. */
@@ -28,8 +28,9 @@ const WITHOUT_SIGPIPE = ['/bin/sh', '-c', 'trap "" PIPE; exec "$@"', 'muster'] a
  * Returns the arguments for `spawn` that start a service's command in a new session, with its user,
  * variables and directory.
  *
- * With a `user`, the rights are dropped first. Only then come the directory, the variables and the search
- * for the program, because the application can often change all three (docs/decisions/0018).
+ * With a `user`, the process first drops root's rights. Only then does it enter the directory, set the
+ * variables and search for the program. The reason is that the application can often change all three
+ * (docs/decisions/0018).
  * @throws LaunchError if there is no such user or directory
  */
 export function commandFor(spec: ServiceSpec): SpawnCommand {

@@ -232,8 +232,9 @@ export class ProcessRuntime implements Runtime {
   }
 
   /**
-   * Handles the end of the main process. If that is a wrapper such as a shell or `npm start`, it dies at
-   * once from the stop signal. Its children then get the rest of `stop.timeout` to end.
+   * Handles the end of the main process. During a stop, its children may get the rest of `stop.timeout`
+   * to end. They need that time if the main process is a wrapper, such as a shell or `npm start`,
+   * because the stop signal kills a wrapper at once.
    */
   #onExit(reason: ServiceReason): void {
     try {

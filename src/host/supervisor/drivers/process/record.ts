@@ -33,7 +33,9 @@ export interface ProcessRecord extends ProcessIdentity {
   readonly serves: ServiceEndpoint | null
   /** The port that the instance got for `port: auto`. */
   readonly port?: number | undefined
-  /** The port of a service with `register`, which may have no pool. */
+  /**
+   * The port of a service with `register`. It is saved separately, because the service may have no pool.
+   */
   readonly registeredPort?: number | undefined
   /** True if an operator has asked for a new instance. */
   readonly mustRestart?: boolean

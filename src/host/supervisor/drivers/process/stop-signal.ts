@@ -43,8 +43,9 @@ export class StopSignal {
   }
 
   /**
-   * After the end of the main process: signals the processes that have lost their parent.
-   * @returns true while processes should get more time
+   * Sends the stop signal to the processes that have lost their parent. Call it after the main process
+   * has ended.
+   * @returns true if processes remain, and should get more time to end
    */
   passOn(end: ServiceReason): boolean {
     const hasHandledIt = end.code === 'exited' && end.status !== undefined && end.status < 128

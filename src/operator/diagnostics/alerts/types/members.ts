@@ -151,7 +151,10 @@ export const MEMBER_ALERTS = {
   }),
 }
 
-/** Returns for example `web-2 is not in pool web: its member`, or only the name. */
+/**
+ * Returns the start of a sentence about a member, such as `web-2 is not in pool web: its member`.
+ * Returns only the name if the traffic state is unknown.
+ */
 function theMember(about: MemberCase): string {
   return say`${about.name}${ifKnown` ${trafficState(about)}: its member`}`
 }

@@ -10,7 +10,9 @@ export interface PoolCase extends Named {
   readonly pool: PoolFacts
   /** True if the pool has a member, even if the member is not ready. */
   readonly hasMembers: boolean
-  /** The alert that explains the state: about a server, or else about the pool's list of servers. */
+  /**
+   * The alert that explains the pool's state. It is about one server, or else about the list of servers.
+   */
   readonly cause: { readonly level: Level; readonly sentence: string } | undefined
 }
 

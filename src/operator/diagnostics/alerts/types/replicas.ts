@@ -210,8 +210,8 @@ function failsEverywhere(about: ReplicasCase): boolean {
 }
 
 /**
- * Returns for example `web keep failing on every host`, to follow "replicas of". The text fits both
- * replicas that never get ready and replicas that crash later.
+ * Returns the end of a sentence such as "replicas of web keep failing on every host", from `web` on.
+ * "Failing" covers both cases: the replicas never get ready, or they crash later.
  */
 function keepFailing(about: ReplicasCase): string {
   const hosts = hostsWith(about, 'starts-fail')

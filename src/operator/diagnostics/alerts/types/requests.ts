@@ -135,8 +135,8 @@ function failureCause({ facts, pool, cause }: RequestAlert & { code: 'requests-f
 }
 
 /**
- * Describes the newest recent crash of a service in the pool, if any. A replica is often ready again
- * before its failed requests are counted, so it has no alert of its own that would explain them.
+ * Describes the last crash of a service in the pool, if that crash is recent. This explains failed
+ * requests when no other alert does: a replica is often ready again before its failures are counted.
  */
 function recentCrash({ services }: Facts, pool: string): string | undefined {
   const crashed = services.filter(service => service.pool === pool && service.failure !== undefined)

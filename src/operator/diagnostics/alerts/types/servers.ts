@@ -216,7 +216,10 @@ function wasDrained(about: CaseWith<'drain'>): string {
   return say`${about.name} was drained by ${by} ${ago(about, since)}${ifKnown` (${quoteLine(reason)})`}`
 }
 
-/** Explains an outlier. Only the balancer itself has the details of the detection; other nodes know the server's reason. */
+/**
+ * Explains why a server is an outlier. On the server's balancer, it uses the details of the detection.
+ * Other nodes lack these details, so they use `server.reason`.
+ */
 function outlierSentence(about: ServerCase): string {
   const { detection, server, service } = about
   const fault =

@@ -46,7 +46,8 @@ export class LineFiles {
   }
 
   /**
-   * Reports all lines that were appended before this call, the oldest first. The agent's other work goes on meanwhile.
+   * Calls `onLine` for each line that was appended before this call, the oldest first. Does not block
+   * the agent's other work.
    * @throws the system's error
    */
   read(onLine: (line: string) => void): Promise<void> {
