@@ -140,7 +140,7 @@ export class Host {
     const look = () => {
       if (agent === undefined || this.agent !== agent) return onEnd()
       const nowMs = clock.nowMs()
-      if (!agent.election.isHandingOver(nowMs)) drainsUntilMs ??= nowMs + FAILOVER.drain
+      if (!agent.election.isMovingAway(nowMs)) drainsUntilMs ??= nowMs + FAILOVER.drain
       const mustWait = agent.election.isFinishing(nowMs) && nowMs < (drainsUntilMs ?? 0)
       if (drainsUntilMs === undefined || mustWait) return void clock.after(20, look)
       this.keepalived?.setPriority(0)

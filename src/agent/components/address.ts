@@ -98,7 +98,7 @@ export async function shareAddresses(
   logChanges(sharing, node)
   components.add({
     api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
-    prepareToLeave: graceOver => sharing.handOver(graceOver),
+    prepareToLeave: graceOver => sharing.moveAway(graceOver),
     async finishWork(signal) {
       const connections = await sharing.drain(signal)
       if (connections > 0) log.warn({ connections }, CONNECTIONS_BREAK)

@@ -358,8 +358,8 @@ export class HostServices {
   }
 
   /**
-   * Reads the service's `env_file` again. Changed variables do not replace the running instances yet,
-   * because a deploy first restarts only one instance.
+   * Reads the service's `env_file` again, for the next instances. It restarts nothing, even if variables
+   * have changed: the caller chooses which instances restart, and when.
    */
   #readEnvFiles(service: string): void {
     const { supervisor } = this.#deps
@@ -516,8 +516,9 @@ export class HostServices {
    * running, because it belongs to the balancer.
    * @param options.drain false: drains nothing, and aborts drains in progress
    * @param options.forceStop when aborted, all services are killed
-   * @param options.drainMsMax after this time, the caller ends all drains
-   * @param options.sinceMs the beginning of the agent's stop, from which the times count. Default: now
+   * @param options.drainMsMax the time limit for all drains. The caller enforces it. This method only
+   *   plans with it, so that a wait for the disruption budget leaves time for the drain
+   * @param options.sinceMs when the agent began to stop. `drainMsMax` counts from then. Default: now
    */
   async stopAll({
     drain,

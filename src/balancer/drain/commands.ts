@@ -48,7 +48,7 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
         return {
           leave: 'this node may leave',
           ...(replacing.length > 0 && { replacing }),
-          ...handoverOf(deps),
+          ...addressesToMove(deps),
         } as const
       }),
   }
@@ -90,7 +90,7 @@ function assertAddressesMove({ node, addresses }: CommandDeps, yes: boolean | un
   if (reason !== undefined) throw new RefusedError(`${node} does not leave: ${reason}`, refusal)
 }
 
-function handoverOf({ node, addresses, connectionWaitMs }: CommandDeps) {
+function addressesToMove({ node, addresses, connectionWaitMs }: CommandDeps) {
   const shared = addresses?.status() ?? []
   const held = shared.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }

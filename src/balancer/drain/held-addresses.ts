@@ -1,6 +1,6 @@
 /**
  * A balancer that is drained or leaves must hand over its shared addresses. This file checks whether the
- * handover is possible, and reports its progress.
+ * move is possible, and reports its progress.
  */
 import type { DrainReport } from '../../cluster/api/index.ts'
 import type { AddressStatus, MoveRefusal, SharedAddresses } from '../vip/index.ts'

@@ -54,7 +54,7 @@ const GRACE_PERIOD_MS = 60_000
  */
 export const DETECTION_MS = 30_000
 /** How long a withdrawn server may wait for its member's new server. This usually takes 1 s. */
-const HANDOVER_MS = 5_000
+const PORT_CHANGE_MS = 5_000
 /**
  * The time in which a newly listed server may fail its probes without counting as a fault. Nomad and DNS
  * list a server before it listens.
@@ -165,10 +165,10 @@ function waitsForProbe(
  * removed at once.
  *
  * There is one exception. A member that changes its port withdraws the old server before the new one is
- * ready. If no other server takes traffic, the old server waits up to `HANDOVER_MS` for the new one.
+ * ready. If no other server takes traffic, the old server waits up to `PORT_CHANGE_MS` for the new one.
  */
 function decideWithdrawn(server: Readonly<Server>, context: DecisionContext): Decision {
-  const dueMs = server.livenessSinceMs + HANDOVER_MS
+  const dueMs = server.livenessSinceMs + PORT_CHANGE_MS
   const isOnlyOneServing = isServing(server) && context.othersServing === 0
   if (!isOnlyOneServing || !context.hasSuccessor || context.nowMs >= dueMs)
     return remove({ code: 'withdrawn' })

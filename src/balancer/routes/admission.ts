@@ -276,9 +276,9 @@ class HostNames {
   }
 
   /**
-   * Returns why a member's labels may not claim `host`, or undefined if they may. `muster.yaml` has the
-   * balancer's own host names, and the names that are open to labels. The most specific name that
-   * matches `host` decides. A name that is in both groups counts as open.
+   * Returns why a member's labels may not claim `host`, or undefined if they may.
+   * A name in `muster.yaml` is open to labels if `labels.hosts` lists it, and closed if only the
+   * balancer's own settings use it. Of the names that match `host`, the most specific one decides.
    */
   refusalOf(host: string, member: string): 'host-closed' | 'host-not-listed' | undefined {
     const best = (names: readonly string[]) =>

@@ -3,7 +3,7 @@
  * kernel should do comes out.
  *
  * A planned move has four steps. Each is a change in a report, so a lost report or a new agent does no harm.
- * 1. The active balancer makes an `offer` (`handover.ts`).
+ * 1. The active balancer makes an `offer` (`planned-move.ts`).
  * 2. The successor is `taking`: it begins to forward packets of unknown connections to the active balancer.
  * 3. The successor raises its priority, and keepalived moves the address.
  * 4. The former active balancer `isDraining` until its last connection ends. Until then, it receives the
@@ -13,7 +13,7 @@
  */
 import * as z from 'zod'
 import { ActiveBalancers, type Claim } from './active-balancers.ts'
-import { Handover } from './handover.ts'
+import { PlannedMove } from './planned-move.ts'
 import { HEALTH } from './health.ts'
 import {
   ACTIVE,
@@ -133,7 +133,7 @@ export class Election {
   readonly ip: string
   readonly active: ActiveBalancers
   readonly memory: Memory
-  readonly #handover = new Handover()
+  readonly #plannedMove = new PlannedMove()
   readonly #peers = new VrrpPeers()
   #activeSinceMs: number
   /** The time at which this balancer began to wait for its turn to take a vacant address. */
@@ -163,22 +163,24 @@ export class Election {
   }
 
   get offer(): Offer | undefined {
-    return this.#handover.offer
+    return this.#plannedMove.offer
   }
 
   /**
-   * True while a stopping balancer should still wait for its handover. Until its time is up, it waits in
+   * True while a stopping balancer should still wait for its move. Until its time is up, it waits in
    * two cases:
    * - A move is in progress.
    * - The balancer is active, and has a possible successor.
    */
-  isHandingOver(nowMs: number): boolean {
+  isMovingAway(nowMs: number): boolean {
     // On a busy host, reports come late. So a balancer counts while the ring says that it lives.
     const hasSuccessor = this.#last?.view.others.some(
       other => isCandidate({ ...other, isFresh: other.isPresent }) && other.health !== 'leaving',
     )
     const isMoving = this.offer !== undefined || this.#taking !== undefined
-    return this.#handover.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
+    return (
+      this.#plannedMove.hasTimeLeft(nowMs) && (isMoving || (this.isActive && hasSuccessor === true))
+    )
   }
 
   /**
@@ -211,7 +213,7 @@ export class Election {
     const { to, waitsFor } = target
     if (waitsFor !== undefined)
       return { code: 'move-running', ip: this.ip, from: waitsFor, to: view.self.node }
-    this.#handover.makeOffer({ to, cause: 'operator', isForced: request.isForced }, view, nowMs)
+    this.#plannedMove.makeOffer({ to, cause: 'operator', isForced: request.isForced }, view, nowMs)
     return target
   }
 
@@ -219,7 +221,7 @@ export class Election {
     const { memory } = this
     memory.isVerified ||= isOurs(view)
     this.#peers.learn(view.others, nowMs)
-    this.#handover.followStop(view, nowMs)
+    this.#plannedMove.followStop(view, nowMs)
     this.#followAddress(view, nowMs)
     const move = this.active.look(this.#claims(view, nowMs), view.others, nowMs)
     memory.lastActive = this.active.last
@@ -270,7 +272,7 @@ export class Election {
     memory.active = undefined
     memory.isDraining = canDrain(view.self)
     this.#loss = { atMs: nowMs, isExplained: this.offer !== undefined }
-    this.#handover.end()
+    this.#plannedMove.end()
   }
 
   #becomeActive({ self, others }: ElectionView, nowMs: number): void {
@@ -321,7 +323,7 @@ export class Election {
       this.active.names.includes(node) &&
       (priority > own || (priority === own && node < self.node))
     if (this.active.names.length > 1 && others.some(wins)) this.memory.isListening = true
-    this.#handover.decide(view, this.#drainingFormer(view), active.chosenAs !== undefined, nowMs)
+    this.#plannedMove.decide(view, this.#drainingFormer(view), active.chosenAs !== undefined, nowMs)
   }
 
   #standBy(view: ElectionView, nowMs: number): void {

@@ -71,7 +71,7 @@ export class LocalBalancer {
     this.#isLeaving = true
   }
 
-  /** From now on, the handover accepts any successor, even one that lacks servers. */
+  /** From now on, the addresses may move to any balancer, even to one that reaches fewer servers. */
   hurry(): void {
     this.#isHurried = true
   }
@@ -88,7 +88,7 @@ export class LocalBalancer {
       const view = { canServe, ...address, ...this.#viewOf(ip, facts, nowMs) }
       const decided = election.decide(view, nowMs)
       // An address that has left the configuration stays until its planned move has ended.
-      const isMoving = election.isHandingOver(nowMs) || election.isFinishing(nowMs)
+      const isMoving = election.isMovingAway(nowMs) || election.isFinishing(nowMs)
       if (!view.isRemoved || view.isStarting || isMoving) wanted.set(ip, decided)
       else this.#elections.delete(ip)
     }

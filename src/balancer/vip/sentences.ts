@@ -251,10 +251,10 @@ export function addressRole({ active }: Address, { name, role, isSilent }: Balan
   return role === 'active' ? 'former active' : role
 }
 
-/** Describes a balancer's health, and the progress of its handover or drain. */
+/** Describes a balancer's health, and the progress of its move or drain. */
 export function addressBalancerText({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent does not answer'
-  const move = balancer.role === 'active' ? ifKnown`; hands over to ${movingTo}` : ''
+  const move = balancer.role === 'active' ? ifKnown`; moves the address to ${movingTo}` : ''
   const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
   return say`${healthText(balancer.health)}${move}${rest}`
 }

@@ -1,7 +1,7 @@
 /**
- * The agent's HTTP API, as its clients see it: the types of all requests and answers, and a client for
- * the unix socket. `routes.ts` is the table from which they come. This file does not load zod, so commands
- * start quickly. The agent takes the servers from `server.ts`.
+ * The client side of the agent's HTTP API: the types of all requests and answers, and a client for the
+ * unix socket. The types are derived from the table in `routes.ts`. This file does not load zod, so that
+ * commands start quickly. The HTTP servers are exported by `server.ts`.
  */
 export {
   EVIDENCE,

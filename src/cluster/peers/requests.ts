@@ -50,8 +50,8 @@ export interface AskEachOptions<Answer> extends AskOptions {
    */
   readonly onAnswer?: ((node: string, answer: Answer) => void) | undefined
   /**
-   * Set this for a background request. `alerts()` then reports a missing key, or a node that keeps
-   * failing.
+   * The feature that sends this request in the background, where no person sees an error. If it is set,
+   * `alerts()` reports that the ring key is missing, or that a node keeps failing.
    */
   readonly purpose?: Purpose | undefined
 }

@@ -39,8 +39,8 @@ const SENT_SIGNAL = /\b(?:Killed|Terminated|Hangup)\b/
  */
 const REQUESTS_MAX = 20
 /**
- * The most lines that are searched for a cause, going back from its consequence. Indented lines are not
- * counted.
+ * A log line such as "exiting" does not say what went wrong. The search for the real error goes back
+ * this many lines from it. Indented lines are not counted.
  */
 const CAUSE_DISTANCE_MAX = 12
 

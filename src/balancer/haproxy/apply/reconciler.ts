@@ -458,7 +458,7 @@ export class Reconciler {
     return notWritten('the record of what HAProxy has loaded', failure)
   }
 
-  /** With a user's template, saves the members' servers for the agent's next start. */
+  /** Saves the members' servers for the next agent. Does nothing if the template is a built-in one. */
   async #saveServers({ servers }: Change): Promise<void> {
     if (!this.layout.hasUserTemplate) return
     const entered = servers.filter(({ decision }) => decision.targetState !== 'entering')

@@ -203,8 +203,8 @@ const BACKEND = `
 {{/if}}`
 
 /**
- * The lines for a pool's stick table. An entry identifies its server by the address (`srvkey addr`),
- * which is the same in both backends of a pool, and on all balancers.
+ * The lines for a pool's stick table. An entry identifies its server by address (`srvkey addr`), because
+ * slots differ between balancers. The pool's backend for POSTs (`NAME.unsafe`) uses the same entries.
  */
 const STICK_TABLE = `
 {{#if stickOn}}

@@ -162,9 +162,7 @@ interface NameTree {
   readonly [name: string]: Names
 }
 
-/**
- * The special key in a `NameTree` that holds the names of a list's items. No template can use this key.
- */
+/** Under this key, a `NameTree` has the fields that a template can use inside `{{#each}}`. */
 const ITEM = '[]'
 
 /** Returns data with every name that a template can use. Each pool has one server. */

@@ -22,10 +22,10 @@ interface Container {
 }
 
 /**
- * Applies Traefik's router priorities to the routes of a host's containers. A balancer has no
- * priorities: it chooses the most specific host name, then the longest path. To get Traefik's result,
- * each route loses the requests that also match a router with a higher priority. `problems` names that
- * router.
+ * Narrows the routes of a host's containers, so that each request goes where Traefik would send it.
+ * Traefik chooses by priority, but a balancer chooses the most specific host name, then the longest path.
+ * For example, if the Traefik router for `/` has a higher priority than the one for `/api`, the route
+ * `/api` gets no requests. The container's `reading.problems` then says why.
  */
 export function withPriorities<T extends Container>(containers: readonly T[]): T[] {
   const all = containers.flatMap(({ name, reading, standstill }) =>

@@ -20,7 +20,7 @@ import { hasNetworkRights, hasProgram, hostAddresses, releaseAddress } from './n
 import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
 import { writeNow } from './write-now.ts'
 import { type Memory, memory } from '../election.ts'
-import { ANY_SUCCESSOR_MS } from '../handover.ts'
+import { ANY_SUCCESSOR_MS } from '../planned-move.ts'
 import type { HealthFacts } from '../health.ts'
 import { type GossipClaim, LocalBalancer, withoutDurations } from '../local-balancer.ts'
 import type { BalancerMembers } from '../other-balancers.ts'
@@ -106,7 +106,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   #versionJson = ''
   #savedJson = ''
   #timer: Timer | undefined
-  #handedOverAtMs: number | undefined
+  #movedAwayAtMs: number | undefined
   #configuring: Promise<void> | undefined
   #configureAtMs = -Infinity
   #failure: { readonly detail: string; readonly atMs: number } | undefined
@@ -228,27 +228,27 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
    * address only if no other balancer can.
    * @param graceOver when this signal aborts, any successor is accepted, even one that lacks servers
    */
-  async handOver(graceOver: AbortSignal): Promise<void> {
+  async moveAway(graceOver: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     const isDone = () =>
-      [...this.#addresses.values()].every(({ election }) => !election.isHandingOver(clock.nowMs()))
+      [...this.#addresses.values()].every(({ election }) => !election.isMovingAway(clock.nowMs()))
     this.#balancer.leave()
     this.wake()
     await this.#waitUntil(isDone, Infinity, graceOver)
     this.#balancer.hurry()
     this.wake()
     await this.#waitUntil(isDone)
-    this.#handedOverAtMs ??= clock.nowMs()
+    this.#movedAwayAtMs ??= clock.nowMs()
   }
 
   /**
-   * Waits until the connections that remain after `handOver` have ended. Gives up when `failover.drain`
-   * has passed since the handover.
+   * Waits until the connections that remain after `moveAway` have ended. Gives up when `failover.drain`
+   * has passed since the move.
    * @returns the number of connections that are still open
    */
   async drain(signal: AbortSignal): Promise<number> {
     const { clock, settings } = this.#deps
-    const waitedMs = clock.nowMs() - (this.#handedOverAtMs ?? clock.nowMs())
+    const waitedMs = clock.nowMs() - (this.#movedAwayAtMs ?? clock.nowMs())
     const draining = () =>
       [...this.#addresses.values()].filter(({ election }) => election.isFinishing(clock.nowMs()))
     await this.#waitUntil(() => draining().length === 0, settings().failover.drain - waitedMs, signal)
@@ -269,7 +269,7 @@ export class Sharing implements SharedAddresses, AsyncDisposable {
   }
 
   /**
-   * Ends the loop. After `stop` or `handOver`, it also removes the addresses from this host. Otherwise
+   * Ends the loop. After `stop` or `moveAway`, it also removes the addresses from this host. Otherwise
    * they stay for the next agent.
    */
   async [Symbol.asyncDispose](): Promise<void> {

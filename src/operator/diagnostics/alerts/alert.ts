@@ -38,7 +38,7 @@ export interface Alert {
   readonly pools: readonly string[]
   /** The facts about the server. Defined only for an alert about a server, its member or its service. */
   readonly about?: Case | undefined
-  /** The alert that explains the state of a pool. */
+  /** The root cause, if this alert is about a pool. For an empty pool, that can be a server's crash. */
   readonly root?: Alert | undefined
 }
 

@@ -25,7 +25,7 @@ import {
 import { askBalancer, type AskDeps, askForMetrics, otherBalancersOf } from '../traffic/ask-balancers.ts'
 import { type Absence, absenceText } from '../traffic/sentences.ts'
 import { type AllMetrics, failuresOf, historyOf } from '../traffic/ring-metrics.ts'
-import { addTally, ALL, count, emptyTally, POOLS_MAX, type Slot } from '../traffic/slot.ts'
+import { addTally, ALL, count, emptyTally, POOLS_MAX, type Rollup } from '../traffic/rollup.ts'
 import {
   type MetricQuery,
   type OwnMetrics,
@@ -123,7 +123,7 @@ export class RingTraffic {
     if (sample === undefined) return
     const atMs = sample.wallMs
     this.#hasLog = sample.timed !== undefined
-    this.#deps.store.add(slotOf(sample))
+    this.#deps.store.add(rollupOf(sample))
     if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
     this.#keptAtMs = atMs
     const json = JSON.stringify(ownTrafficJson(this.#own(sample, true)))
@@ -342,7 +342,7 @@ function sumParts(parts: readonly Part[]): TrafficMetrics {
   }
 }
 
-function slotOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Slot {
+function rollupOf({ wallMs, spanMs, isSampled, pools, timed = [] }: Sample): Rollup {
   const answersOf = groupBy(timed, ({ pool }) => pool)
   const tallies = [...pools].flatMap(([pool, sample]) => {
     const { requests, failed, failures } = sample

@@ -7,7 +7,7 @@ import { silentLog, systemClock } from '../../../base/tools/index.ts'
 import type { RequestFailure, SlowPath } from '../../../balancer/metrics/index.ts'
 import { bucketOf } from '../../../balancer/metrics/histogram.ts'
 import { failuresOf, historyOf } from './ring-metrics.ts'
-import { ALL } from './slot.ts'
+import { ALL } from './rollup.ts'
 import { OwnMetrics, ownMetricsJson, TrafficStore } from './traffic-store.ts'
 
 const MINUTE_MS = 60_000

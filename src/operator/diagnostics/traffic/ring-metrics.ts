@@ -11,7 +11,7 @@ import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import { countUpTo, mergeFailures, percentilesOf } from '../../../balancer/metrics/index.ts'
 import { failureText } from '../../../balancer/metrics/sentences.ts'
 import { type MetricsLack, gapText, lackText } from './sentences.ts'
-import { addTally, ALL, emptyTally, POOLS_MAX, type Slot, startOfStep, type Tally } from './slot.ts'
+import { addTally, ALL, emptyTally, POOLS_MAX, type Rollup, startOfStep, type Tally } from './rollup.ts'
 import { type MetricQuery, type OwnMetrics, STEPS } from './traffic-store.ts'
 
 /** The answers of all balancers to one question. */
@@ -95,19 +95,19 @@ function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', s
     metrics,
     // The clocks of two hosts may differ.
     shiftMs: Math.round((all.untilMs - metrics.untilMs) / stepMs) * stepMs,
-    slots: new Map(metrics[list].map(slot => [startOfStep(slot.atMs, stepMs), slot])),
+    rollups: new Map(metrics[list].map(rollup => [startOfStep(rollup.atMs, stepMs), rollup])),
   }))
   const { rangeMs } = STEPS[all.query.range]
   const points: MetricPoint[] = []
   for (let atMs = startOfStep(all.untilMs - rangeMs, stepMs); atMs <= all.untilMs; atMs += stepMs) {
-    const parts = balancers.map(({ metrics, shiftMs, slots }) => {
+    const parts = balancers.map(({ metrics, shiftMs, rollups }) => {
       const beginMs = atMs - shiftMs
-      const slot = slots.get(beginMs)
-      return { slot, gapMs: gapIn(metrics, beginMs, beginMs + stepMs, slot) }
+      const rollup = rollups.get(beginMs)
+      return { rollup, gapMs: gapIn(metrics, beginMs, beginMs + stepMs, rollup) }
     })
-    const slots = parts.flatMap(({ slot }) => (slot?.measuredMs ? slot : []))
+    const rollups = parts.flatMap(({ rollup }) => (rollup?.measuredMs ? rollup : []))
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
-    if (slots.length > 0) points.push({ atMs, ...pointOf(slots, pool), isPartial })
+    if (rollups.length > 0) points.push({ atMs, ...pointOf(rollups, pool), isPartial })
   }
   const { requests, failed, times } = wholeOf(all, pool)
   const percentiles = percentilesOf(times)
@@ -122,10 +122,10 @@ function seriesOf(all: AllMetrics, pool: string, list: 'steps' | 'shortSteps', s
 
 /**
  * Adds up the traffic of a pool in one time step, as a point of a chart.
- * @param slots one slot from each balancer
+ * @param rollups one rollup from each balancer
  */
-function pointOf(slots: readonly Slot[], pool: string): Omit<MetricPoint, 'atMs'> {
-  const parts = slots.map(({ pools, measuredMs }) => {
+function pointOf(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
+  const parts = rollups.map(({ pools, measuredMs }) => {
     const tally = pools.get(pool) ?? emptyTally()
     const seconds = measuredMs / 1_000
     return { ...tally, requests: tally.requests / seconds, failed: tally.failed / seconds }
@@ -145,10 +145,15 @@ function pointOf(slots: readonly Slot[], pool: string): Omit<MetricPoint, 'atMs'
  * Returns how much of a period a balancer has not measured. `beginMs` and `endMs` are times of that
  * balancer's clock.
  */
-function gapIn(metrics: OwnMetrics, beginMs: number, endMs: number, slot: Slot | undefined): number {
+function gapIn(
+  metrics: OwnMetrics,
+  beginMs: number,
+  endMs: number,
+  rollup: Rollup | undefined,
+): number {
   const { sinceMs = metrics.untilMs, untilMs, whole } = metrics
   const expectedMs = Math.min(endMs, untilMs) - Math.max(beginMs, sinceMs, whole.atMs)
-  const gapMs = expectedMs - (slot?.measuredMs ?? 0)
+  const gapMs = expectedMs - (rollup?.measuredMs ?? 0)
   return gapMs >= GAP_MS_MIN ? gapMs : 0
 }
 

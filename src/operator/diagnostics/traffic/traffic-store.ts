@@ -5,16 +5,16 @@ import type { Range } from '../../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
 import { LineFiles } from './drivers/line-files.ts'
 import {
-  addSlot,
+  addRollup,
   ALL,
   count,
-  emptySlot,
-  type Slot,
-  SlotJson,
-  slotJson,
+  emptyRollup,
+  type Rollup,
+  RollupJson,
+  rollupJson,
   startOfStep,
   type Tally,
-} from './slot.ts'
+} from './rollup.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -34,7 +34,7 @@ export const STEPS = {
 const KEPT_RANGES = ['1h', '24h', '7d'] as const
 /** The size limit of each of the six files: enough for about 150 busy pools. With more, the oldest metrics go early. */
 const FILE_BYTES_MAX = 8 * 2 ** 20
-const SLOTS_MAX = 400
+const ROLLUPS_MAX = 400
 
 /** The metrics of one balancer for one question. */
 export const OwnMetrics = z.object({
@@ -45,14 +45,12 @@ export const OwnMetrics = z.object({
    * be new.
    */
   sinceMs: count.optional(),
-  /** One slot for each step, with only the pool of the question, and without failures. */
-  steps: z.array(SlotJson).max(SLOTS_MAX),
-  /**
-   * One slot for each `shortStepMs`, with the counts of all pools. Empty unless the query sets `each`.
-   */
-  shortSteps: z.array(SlotJson).max(SLOTS_MAX),
+  /** One rollup for each step, with only the pool of the question, and without failures. */
+  steps: z.array(RollupJson).max(ROLLUPS_MAX),
+  /** A coarse time series of all pools, in steps of `shortStepMs`. Empty unless the query asks for it. */
+  shortSteps: z.array(RollupJson).max(ROLLUPS_MAX),
   /** The whole range. */
-  whole: SlotJson,
+  whole: RollupJson,
   lacks: z.array(z.enum(['log-off', 'log-unknown', 'unsaved'])).max(3),
 })
 export type OwnMetrics = z.output<typeof OwnMetrics>
@@ -61,9 +59,9 @@ export type OwnMetrics = z.output<typeof OwnMetrics>
 export function ownMetricsJson({ steps, shortSteps, whole, ...rest }: OwnMetrics) {
   return {
     ...rest,
-    steps: steps.map(slotJson),
-    shortSteps: shortSteps.map(slotJson),
-    whole: slotJson(whole),
+    steps: steps.map(rollupJson),
+    shortSteps: shortSteps.map(rollupJson),
+    whole: rollupJson(whole),
   }
 }
 
@@ -78,8 +76,8 @@ export interface MetricQuery {
 interface Tier {
   readonly stepMs: number
   readonly files: LineFiles
-  /** The slot of the present step, which is not on disk yet. */
-  open: Slot | undefined
+  /** The rollup of the present step, which is not on disk yet. */
+  open: Rollup | undefined
 }
 
 /**
@@ -113,20 +111,20 @@ export class TrafficStore implements AsyncDisposable {
     const lastLines: string[] = []
     const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100 // each stop adds a line
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
-    const slots = lastLines.flatMap(line => slotIn(line) ?? [])
+    const rollups = lastLines.flatMap(line => rollupIn(line) ?? [])
     for (const tier of longer) {
       const stepOf = (atMs: number) => startOfStep(atMs, tier.stepMs)
-      const lastStep = stepOf(slots.at(-1)?.atMs ?? 0)
+      const lastStep = stepOf(rollups.at(-1)?.atMs ?? 0)
       let isWritten = false
       await this.#read(tier, line => (isWritten = stepOf(timeIn(line)) === lastStep))
       if (isWritten) continue
-      for (const slot of slots) if (stepOf(slot.atMs) === lastStep) this.#addTo(tier, slot)
+      for (const rollup of rollups) if (stepOf(rollup.atMs) === lastStep) this.#addTo(tier, rollup)
     }
   }
 
-  /** @param slot one sample */
-  add(slot: Slot): void {
-    for (const tier of this.#tiers) this.#addTo(tier, slot)
+  /** @param rollup one sample */
+  add(rollup: Rollup): void {
+    for (const tier of this.#tiers) this.#addTo(tier, rollup)
   }
 
   /** Returns the stored metrics for a query. Never throws: unreadable data appears as a gap. */
@@ -135,20 +133,20 @@ export class TrafficStore implements AsyncDisposable {
     const tier = this.#tiers.find(kept => kept.stepMs === stepMs) as Tier
     const untilMs = Math.round(this.#deps.clock.wallMs())
     const fromMs = startOfStep(untilMs - rangeMs, stepMs) + stepMs
-    const [steps, shortSteps] = [new Map<number, Slot>(), new Map<number, Slot>()]
-    const whole = emptySlot(fromMs)
+    const [steps, shortSteps] = [new Map<number, Rollup>(), new Map<number, Rollup>()]
+    const whole = emptyRollup(fromMs)
     const isAsked = (name: string) => each || pool === ALL || name === pool
     let sinceMs: number | undefined
     const take = (line: string) => {
       const atMs = timeIn(line)
       if (atMs <= untilMs) sinceMs = Math.min(sinceMs ?? atMs, atMs)
-      const slot = atMs >= fromMs && atMs <= untilMs ? slotIn(line) : undefined
-      if (slot === undefined) return
-      addSlot(whole, slot, (tally, name) => (isAsked(name) ? tally : undefined))
-      addSlot(slotFor(steps, atMs, stepMs), slot, (tally, name) =>
+      const rollup = atMs >= fromMs && atMs <= untilMs ? rollupIn(line) : undefined
+      if (rollup === undefined) return
+      addRollup(whole, rollup, (tally, name) => (isAsked(name) ? tally : undefined))
+      addRollup(rollupFor(steps, atMs, stepMs), rollup, (tally, name) =>
         name === pool ? { ...tally, failures: [], slow: [] } : undefined,
       )
-      if (each) addSlot(slotFor(shortSteps, atMs, shortStepMs), slot, countsOf)
+      if (each) addRollup(rollupFor(shortSteps, atMs, shortStepMs), rollup, countsOf)
     }
     const open = tier.open && lineOf(tier.open) // now, because it may be written while the files are read
     await this.#read(tier, take)
@@ -167,11 +165,11 @@ export class TrafficStore implements AsyncDisposable {
     await this.#write(this.#tiers[0] as Tier)
   }
 
-  #addTo(tier: Tier, slot: Slot): void {
+  #addTo(tier: Tier, rollup: Rollup): void {
     const { open, stepMs } = tier
-    if (open && startOfStep(open.atMs, stepMs) !== startOfStep(slot.atMs, stepMs))
+    if (open && startOfStep(open.atMs, stepMs) !== startOfStep(rollup.atMs, stepMs))
       void this.#write(tier)
-    addSlot((tier.open ??= emptySlot(slot.atMs)), slot)
+    addRollup((tier.open ??= emptyRollup(rollup.atMs)), rollup)
   }
 
   async #write(tier: Tier): Promise<void> {
@@ -197,19 +195,19 @@ export class TrafficStore implements AsyncDisposable {
   }
 }
 
-function slotFor(slots: Map<number, Slot>, atMs: number, stepMs: number): Slot {
+function rollupFor(rollups: Map<number, Rollup>, atMs: number, stepMs: number): Rollup {
   const startMs = startOfStep(atMs, stepMs)
-  const slot = slots.get(startMs) ?? emptySlot(startMs)
-  slots.set(startMs, slot)
-  return slot
+  const rollup = rollups.get(startMs) ?? emptyRollup(startMs)
+  rollups.set(startMs, rollup)
+  return rollup
 }
 
 function countsOf(tally: Tally): Tally {
   return { ...tally, times: new Map(), failures: [], slow: [] }
 }
 
-function lineOf(slot: Slot): string {
-  return JSON.stringify(slotJson(slot))
+function lineOf(rollup: Rollup): string {
+  return JSON.stringify(rollupJson(rollup))
 }
 
 /**
@@ -221,9 +219,9 @@ function timeIn(line: string): number {
 }
 
 /** @returns undefined for a damaged line */
-function slotIn(line: string): Slot | undefined {
+function rollupIn(line: string): Rollup | undefined {
   try {
-    return SlotJson.parse(JSON.parse(line))
+    return RollupJson.parse(JSON.parse(line))
   } catch {
     return undefined
   }

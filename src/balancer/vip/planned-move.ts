@@ -17,7 +17,7 @@ const GOOD_SUCCESSOR_MS = 8_000
  */
 export const ANY_SUCCESSOR_MS = 4_000
 
-export class Handover {
+export class PlannedMove {
   #offer: { readonly offer: Offer; readonly untilMs: number } | undefined
   #failedOffers = 0
   #leaving: { readonly sinceMs: number; urgentAtMs: number } | undefined
@@ -43,7 +43,7 @@ export class Handover {
   }
 
   /**
-   * Starts the time limits for the handover when this balancer begins to stop. Call it in each pass.
+   * Starts the time limits for the move when this balancer begins to stop. Call it in each pass.
    * Call it on a backup, too, because a backup can still become active.
    */
   followStop({ isLeaving, isHurried }: ElectionView, nowMs: number): void {

@@ -1,5 +1,5 @@
 /**
- * A slot is the traffic of one balancer in one time step. Slots can be summed. They have the same format
+ * A rollup is the traffic of one balancer in one time step. Rollups can be summed. They have the same format
  * on disk and between agents.
  */
 import * as z from 'zod'
@@ -29,8 +29,8 @@ export interface Tally {
   slow: readonly SlowPath[]
 }
 
-export interface Slot {
-  /** The wall clock time of the slot's first sample. */
+export interface Rollup {
+  /** The wall clock time of the rollup's first sample. */
   readonly atMs: number
   /** The time in which requests were counted. Less than the step if the agent did not run all the time. */
   measuredMs: number
@@ -46,7 +46,7 @@ export const POOLS_MAX = 2_000
 /** For each pool, at most this many kinds of failures, and this many slow paths, are kept in memory. */
 const FAILURES_MAX = 64
 /**
- * Limits how many kinds of failures a serialized slot keeps for each pool. The limit is `together`
+ * Limits how many kinds of failures a serialized rollup keeps for each pool. The limit is `together`
  * divided by the number of pools, but stays between `min` and `max`. The limit for slow paths is half as
  * high.
  */
@@ -69,11 +69,11 @@ const TallyJson = z
     { requests, failed, waiting, times, failures, slow },
   ])
 
-/** Reads the result of `slotJson`. */
-export const SlotJson = z
+/** Reads the result of `rollupJson`. */
+export const RollupJson = z
   .tuple([count, count, z.boolean(), z.array(TallyJson).max(POOLS_MAX)])
   .transform(
-    ([atMs, measuredMs, isSampled, pools]): Slot => ({
+    ([atMs, measuredMs, isSampled, pools]): Rollup => ({
       atMs,
       measuredMs,
       isSampled,
@@ -81,8 +81,8 @@ export const SlotJson = z
     }),
   )
 
-/** Serializes a slot as arrays. With field names, a week of slots would not fit into the files. */
-export function slotJson({ atMs, measuredMs, isSampled, pools }: Slot): unknown[] {
+/** Serializes a rollup as arrays. With field names, a week of rollups would not fit into the files. */
+export function rollupJson({ atMs, measuredMs, isSampled, pools }: Rollup): unknown[] {
   const { min, max, together } = WRITTEN_FAILURES
   const failing = [...pools.values()].filter(
     ({ failures, slow }) => failures.length + slow.length > 0,
@@ -100,7 +100,7 @@ export function slotJson({ atMs, measuredMs, isSampled, pools }: Slot): unknown[
   return [atMs, Math.floor(measuredMs), isSampled, tallies]
 }
 
-export function emptySlot(atMs: number): Slot {
+export function emptyRollup(atMs: number): Rollup {
   return { atMs, measuredMs: 0, isSampled: false, pools: new Map() }
 }
 
@@ -109,17 +109,17 @@ export function emptyTally(): Tally {
 }
 
 /**
- * Adds a later slot to `sum`.
+ * Adds a later rollup to `sum`.
  * @param partOf returns the part of a pool's tally that is wanted, if any
  */
-export function addSlot(
-  sum: Slot,
-  slot: Slot,
+export function addRollup(
+  sum: Rollup,
+  rollup: Rollup,
   partOf: (tally: Tally, pool: string) => Tally | undefined = tally => tally,
 ): void {
-  sum.measuredMs += slot.measuredMs
-  sum.isSampled ||= slot.isSampled
-  for (const [pool, whole] of slot.pools) {
+  sum.measuredMs += rollup.measuredMs
+  sum.isSampled ||= rollup.isSampled
+  for (const [pool, whole] of rollup.pools) {
     const part = partOf(whole, pool)
     if (part === undefined || (!sum.pools.has(pool) && sum.pools.size >= POOLS_MAX)) continue
     sum.pools.set(pool, addTally(sum.pools.get(pool) ?? emptyTally(), part))
