@@ -9,7 +9,7 @@ export {
   type DetectionSettings,
   type Detection,
 } from './outlier-detection.ts'
-export { isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
+export { failsMoreOften, isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
 export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
 export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'

@@ -373,9 +373,14 @@ function endEjection(history: History, nowMs: number): void {
 }
 
 /** Tells whether a server has more bad requests than chance explains, and too few good ones. */
-function isWorse({ bad, good, peersBad: signed, peersGood }: Comparison, peerCount: number): boolean {
+function isWorse(comparison: Comparison, peerCount: number): boolean {
+  const { bad, good, peersGood } = comparison
   if (bad < ERRORS_MIN || peersGood < ERRORS_MIN) return false
-  if (good > (GOOD_SHARE_MAX * peersGood) / peerCount) return false
+  return good <= (GOOD_SHARE_MAX * peersGood) / peerCount && failsMoreOften(comparison)
+}
+
+/** True if a server's share of bad requests exceeds that of its peers by more than chance explains. */
+export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
   const peersBad = Math.max(0, signed) // the peers may have answered requests from before
   const [own, peers] = [bad + good, peersBad + peersGood]
   const difference = bad / own - peersBad / peers

@@ -222,7 +222,8 @@ export class SerfCore {
 
   /** Handles a name conflict: the node at `rival` has the name of a member or of this node. */
   conflict(name: string, rival: Address, nowMs: number): SerfEffect[] {
-    if (name !== this.#config.name) return [warning('two nodes have the same name', { member: name })]
+    if (name !== this.#config.name)
+      return [warning('the name of a member is used at a second address', { member: name })]
     if (this.#config.resolveConflicts === false) {
       const sentence =
         'another node has our name; there is no vote, since resolving conflicts is disabled'

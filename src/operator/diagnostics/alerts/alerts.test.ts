@@ -861,6 +861,7 @@ test('a server is blamed for errors only if it is worse than the others of its p
     return alerts.filter(({ code }) => code === 'errors').map(({ subject }) => subject)
   }
   expect(blamed(1, 2, 3)).toEqual([])
+  expect(blamed(0, 0, 4)).toEqual([]) // the last errors of a burst
   expect(blamed(30, 30, 30)).toEqual([])
   expect(blamed(0, 1, 9)).toEqual(['web-3'])
   expect(blamed(0, 30, 30)).toEqual(['web-2', 'web-3'])

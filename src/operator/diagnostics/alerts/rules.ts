@@ -2,6 +2,7 @@
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../balancer/metrics/index.ts'
+import { failsMoreOften } from '../../../balancer/pool/index.ts'
 import { type Alert, makeAlert, makeCaseAlert } from './alert.ts'
 import {
   type Case,
@@ -99,15 +100,16 @@ function hasErrors(c: Case): boolean {
 }
 
 /**
- * True if the server fails more often than the other servers of its pool, by three standard deviations.
+ * True if the server fails more often than the other servers of its pool.
  * If all servers fail equally often, the application is to blame, not this server.
  */
 function isWorseThanOthers({ server, facts }: Case): boolean {
   const { requests = 0, failed = 0 } = server?.recent ?? {}
   const pool = recentOfPools(facts).get(`${server?.balancer} ${server?.pool}`)
   if (pool === undefined || pool.requests === requests) return true
-  const share = (pool.failed - failed) / (pool.requests - requests)
-  return failed - requests * share >= 3 * Math.sqrt(Math.max(0.5, requests * share * (1 - share)))
+  const peersBad = pool.failed - failed
+  const peersGood = pool.requests - requests - peersBad
+  return failsMoreOften({ bad: failed, good: requests - failed, peersBad, peersGood })
 }
 
 /** A cache of each pool's recent requests. Without it, 5,000 failing servers would need 25 million steps. */

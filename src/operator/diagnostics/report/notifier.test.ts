@@ -119,6 +119,15 @@ test('each new alert is sent, and so is its end, although the status stays the s
   ])
 })
 
+test('an outage is two messages, although its failed requests count for some seconds after the repair', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 30, { alerts: ['no server'], inhibited: ['requests fail'], status: 'outage' })
+  await stay(all, 10, { alerts: ['requests fail'], status: 'outage' })
+  await stay(all, 30)
+  expect(messages()).toEqual(['lb-1 outage +no server', 'lb-1 ok -no server'])
+})
+
 test('a short alert is not sent, and alerts that come together are one message', async () => {
   const { start, stay, messages } = ring()
   const all = [await start('lb-1')]

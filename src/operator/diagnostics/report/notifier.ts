@@ -88,7 +88,7 @@ export const NOTIFIED = z.object({
   alerts: z.array(z.object({ id: z.string(), title: z.string() })),
 })
 
-/** An alert that was firing recently. `totalMs` is how long it has fired, not counting its pauses. */
+/** An alert that was firing recently. `totalMs` is how long it has fired, without pauses and inhibitions. */
 interface Seen {
   readonly alert: SharedAlert
   /** The balancers that have reported the alert. Only these balancers can confirm that it has ended. */
@@ -145,8 +145,10 @@ export class Notifier {
       nowMs - (this.#seen.get(id)?.lastMs ?? this.#notifiedAtMs)
     const begun = [...this.#seen.values()].filter(seen => seen.lastMs === nowMs && isNew(seen))
     const endMs = state.hasFailedLast ? ANSWER_WAIT_MS : FOR_MS
-    const isDue =
-      begun.some(({ totalMs }) => totalMs >= FOR_MS) || sent.some(alert => goneMsOf(alert) >= endMs)
+    // An end waits for the alerts that may be ending right now, so that one message has them all.
+    const goneMs = sent.map(goneMsOf)
+    const isEndDue = goneMs.some(ms => ms >= endMs) && !goneMs.some(ms => ms > 0 && ms <= DIP_MS_MAX)
+    const isDue = isEndDue || begun.some(({ totalMs }) => totalMs >= FOR_MS)
     if (command === undefined || this.#isRunning) return
     const isPending =
       isDue || [...this.#seen.values()].some(seen => isNew(seen) && seen.totalMs >= FOR_MS)
@@ -188,7 +190,7 @@ export class Notifier {
     for (const [id, alert] of present) {
       const { totalMs = 0, lastMs = nowMs, nodes: before = [] } = this.#seen.get(id) ?? {}
       const nodes = new Set([...before, ...(byId.get(id) ?? []).map(({ node }) => node)])
-      const stepMs = nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
+      const stepMs = alert.isInhibited || nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
       this.#seen.set(id, { alert, nodes, totalMs: totalMs + stepMs, lastMs: nowMs })
     }
     const isSent = (id: string) => this.#notified?.alerts.some(alert => alert.id === id)

@@ -62,7 +62,7 @@ export function summaryOf(all: readonly NamedImpact[]): Summary {
   const lines = (...parts: string[]) => [...parts, uncounted].filter(Boolean).join(' ')
   if (status !== 'ok') {
     const source = worst === all[0] ? '' : say`Seen by ${worst.balancer}.`
-    const statusText = sum.httpStatus === 0 ? '' : `The status is ${sum.httpStatus}.`
+    const statusText = sum.httpStatus === 0 ? '' : `The HTTP status is ${sum.httpStatus}.`
     const detail = lines(source, say`${worst.detail}`, isFailing(worst.impact) ? statusText : '')
     return { status, title: `${title}.`, impact: usersText(sum), detail, sinceMs }
   }

@@ -68,6 +68,13 @@ test('the crash of a worker is found, although its host has no tag that changes'
   expect(others.lastAnswers().get('m5')?.services).toMatchObject([{ state: 'backoff' }])
 })
 
+test('only its host can tell that a service stays up after a crash', async () => {
+  const services = [{ ...SERVICE, failure: 'exit status 1', stateAgeMs: 2_000 }]
+  const { others, stay } = ringOf(1, {}, () => ({ ...WELL, services }))
+  await stay(5)
+  expect(others.lastAnswers().get('m0')?.services).toMatchObject([{ stateAgeMs: 2_000 }])
+})
+
 test('a plain Serf member is asked less and less often', async () => {
   const { asked, stay } = ringOf(1, { role: 'backend' }, () => undefined)
   await stay(3_600)

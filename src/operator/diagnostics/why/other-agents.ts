@@ -200,13 +200,18 @@ export function runsServices({ status, tags }: SerfMember): boolean {
 }
 
 /**
- * Brings a cached answer up to date: adds `ageMs` to the ages of its services. Also removes a ready
- * service if the member's tags say that it is not ready, because the tags are newer.
+ * Brings a cached answer up to date: adds `ageMs` to the ages of its services. A ready service that has
+ * failed lately keeps its age, because it may have crashed again. Also removes a ready service if the
+ * member's tags say that it is not ready, because the tags are newer.
  */
 function asOfNow(facts: HostFacts, ageMs: number, { tags }: SerfMember): HostFacts {
   const unready = unreadyPoolsIn(tags)
   const services = facts.services
     .filter(({ state, pool = '' }) => state !== 'ready' || !unready.includes(pool))
-    .map(service => ({ ...service, stateAgeMs: service.stateAgeMs + ageMs }))
+    .map(service =>
+      service.state === 'ready' && service.failure !== undefined
+        ? service
+        : { ...service, stateAgeMs: service.stateAgeMs + ageMs },
+    )
   return { ...facts, services }
 }

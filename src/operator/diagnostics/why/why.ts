@@ -22,6 +22,7 @@ import { nameInEventLog } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
+const HINTS_MAX = 5
 const FURTHER_ALERTS_MAX = 32
 
 /**
@@ -119,9 +120,16 @@ function goneAlert(facts: Facts): Alert | undefined {
 }
 
 function notFoundMessage(
-  { serf, services, balancer, certificates, overview, containers, raised }: Sources,
+  { serf, services, balancer, certificates, overview, containers, raised, others }: Sources,
   searchTerm: string,
 ): string {
+  const servers = [...others.lastAnswers()].flatMap(([node, facts]) =>
+    facts.services
+      .filter(({ name }) => name === searchTerm)
+      .map(({ port }) => (port === undefined ? node : `${node}:${port}`)),
+  )
+  if (servers.length > 0)
+    return `${JSON.stringify(searchTerm)} runs on other hosts; ask for ${servers.slice(0, HINTS_MAX).join(' or ')}`
   const untold = raised().find(
     alert =>
       alert.code === 'containers-untold' ||

@@ -47,7 +47,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
   },
   left: {
     level: 'intended',
-    sentence: about => say`${theMember(about)} left the ring on purpose${sinceStatus(about)}`,
+    sentence: about => say`${theMember(about)} left the ring${sinceStatus(about)}`,
   },
 
   // failures
