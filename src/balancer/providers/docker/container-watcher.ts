@@ -124,6 +124,8 @@ export class ContainerWatcher {
   #hasLooked = false
   /** The running containers, by id. */
   readonly #runs = new Map<string, Run>()
+  /** The ids of containers that have died. The engine may still list them as running for a second. */
+  readonly #dying = new Set<string>()
   /** The ready servers that do not fit into this node's tags. */
   #unannounced: readonly ServiceEndpoint[] = []
   #lastState = ''
@@ -294,23 +296,30 @@ export class ContainerWatcher {
           // Balancers must know an end before the next look, which can wait for slow containers.
           const hasJustEnded = event.Action === 'die' && event.time >= now
           if (hasJustEnded) this.#markEnded(event.Actor.ID)
+          if (event.Action === 'start') this.#dying.delete(event.Actor.ID)
           this.#wake.abort()
         }
       } catch {
         // `#look` reports why the engine does not answer.
       }
+      this.#dying.clear() // without events, a start would be missed
       this.#wake.abort()
       await sleep(this.#deps.clock, RETRY_MS, signal).catch(() => undefined)
     }
   }
 
   #markEnded(id: string): void {
-    const ended = { standstill: { code: 'container-stopped' }, servers: [] } as const
-    this.#found = this.#found.map(container =>
-      container.id === id ? { ...container, ...ended } : container,
-    )
+    this.#dying.add(id)
+    this.#found = this.#withDeaths(this.#found)
     this.#runs.delete(id)
     this.#reportChange()
+  }
+
+  #withDeaths(found: readonly FoundContainer[]): FoundContainer[] {
+    const ended = { standstill: { code: 'container-stopped' }, servers: [] } as const
+    return found.map(container =>
+      this.#dying.has(container.id) ? { ...container, ...ended } : container,
+    )
   }
 
   /** Asks the engine for all containers. @returns false if it does not answer */
@@ -323,10 +332,14 @@ export class ContainerWatcher {
       })
       const found = [...(await this.#read(listed)), ...(await this.#readSwarm(signal))]
       const checks = await this.#readFailedChecks(found)
-      this.#found = found
+      for (const id of this.#dying)
+        if (!listed.some(({ Id, State }) => Id === id && State === 'running')) this.#dying.delete(id)
+      this.#found = this.#withDeaths(found)
       this.#hasLooked = true
       this.#problem = undefined
-      const running = new Set(found.filter(({ servers }) => servers.length > 0).map(({ id }) => id))
+      const running = new Set(
+        this.#found.filter(({ servers }) => servers.length > 0).map(({ id }) => id),
+      )
       for (const id of this.#runs.keys()) if (!running.has(id)) this.#runs.delete(id)
       for (const id of running) {
         const run: Run = this.#runs.get(id) ?? {
