@@ -113,6 +113,28 @@ describe('with scale', { tags: 'long' }, () => {
     expect(await fewestSince(tier, balancer, sinceMs)).toBe(2)
   })
 
+  test('commands on a balancer take the name that it has for a replica', async () => {
+    await using tier = await Tier.open()
+    const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+    const host = startHost(tier, 2, { scale: 2 })
+    await untilSpread(balancer, [host], [2])
+    const [first, second] = await replicasOn(host)
+    const name = `web-2:${second?.port}`
+
+    expect(await tier.ask(host, 'status')).toMatch(new RegExp(`^web\\.2 .* ${name}`, 'm'))
+    await eventually(
+      () => tier.ask(balancer, 'why', 'web.2').catch(String),
+      text => text.includes(name),
+    )
+    expect(await tier.ask(balancer, 'logs', name, '-o', 'json')).toContain('"service":"web.2"')
+    await expect(tier.ask(balancer, 'restart', `web-2:${first?.port}`)).rejects.toThrow('--on web-2')
+    await tier.ask(balancer, 'restart', name)
+    await untilSpread(balancer, [host], [2])
+    const pids = (await replicasOn(host)).map(({ pid }) => pid)
+    expect(pids).toContain(first?.pid)
+    expect(pids).not.toContain(second?.pid)
+  })
+
   test('the next agent adopts the replicas, and a change to scale keeps the instance that runs', async () => {
     await using tier = await Tier.open()
     const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)

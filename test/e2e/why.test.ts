@@ -196,7 +196,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
       /^m7 (is|has been) out of .*: its member failed \d+ [sm] ago, .* checks fail: nothing listens on/,
     ),
   ).toBe(1)
-  expect(await says(lb, 'm8', /^m8 .*left the ring on purpose \d+ [sm] ago/)).toBe(0)
+  expect(await says(lb, 'm8', /^m8 .*left the ring \d+ [sm] ago/)).toBe(0)
   expect(
     await says(
       lb,
@@ -416,7 +416,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   ).toBe(0)
 
   expect(await tier.ask(a['a10'] as TierAgent, 'status')).toMatch(
-    /^app +ready +\d+ +was started again \d+ [sm] ago, after: killed by SIGKILL/m,
+    /^app +ready +\d+ +\S+ +was started again \d+ [sm] ago, after: killed by SIGKILL/m,
   )
 
   expect(await says(lb, 'web', /^pool web has \d of 10 servers in traffic: a\d+ (is|has been) /)).toBe(

@@ -110,7 +110,7 @@ for balancer in 10.0.0.1 10.0.0.4; do # all agents at once
 done
 
 # The agent of web-2 restarts its application after `systemctl restart` has ended. The old file has no other server.
-"$on" web-2 'for _ in $(seq 180); do muster status | grep -E "^web +ready +[0-9]+ *$" && exit; sleep 0.5; done; exit 1'
+"$on" web-2 'for _ in $(seq 180); do muster status | grep -E "^web +ready +[0-9]+ +web-2:3000 *$" && exit; sleep 0.5; done; exit 1'
 "$on" lb-2 'for _ in $(seq 60); do muster status | grep -E "web-2 +10.0.0.3:3000 +ready" && exit; sleep 0.5; done; exit 1'
 under_load 10.0.0.4 lb-2 'sysctl -q net.ipv4.tcp_migrate_req=1 || exit
 systemctl unmask haproxy; systemctl start haproxy; systemctl disable --now muster'

@@ -8,6 +8,7 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { joinNames } from '../output/drain-text.ts'
 import { EXIT } from '../output/exit.ts'
 import { TIME_EXAMPLES, parseTime } from '../options/history-time.ts'
+import { findReplica } from '../client/find-replica.ts'
 import { aliveNodes, LogFollower } from '../client/log-follower.ts'
 import { LogPrinter, textFormat } from '../client/log-printer.ts'
 import { type HostLine, linesByTime, HostLogSource } from '../client/log-source.ts'
@@ -34,6 +35,7 @@ export const command: CommandSpec = {
   examples: [
     'muster logs web -f',
     'muster logs web --everywhere --since 10m',
+    'muster logs web-2:20417',
     'muster logs access',
     'muster logs --everywhere --grep REQUEST_ID',
   ],
@@ -70,9 +72,9 @@ const NO_ACCESS_LOG =
 /**
  * Prints what services have written, the newest line last. With `--follow`, continues until
  * Ctrl-C.
- * @param service undefined: all services
+ * @param name a service, a replica such as `web.2`, or a server as `HOST:PORT`. Undefined: all services
  */
-export async function runLogs(service: string | undefined, options: LogsOptions): Promise<void> {
+export async function runLogs(name: string | undefined, options: LogsOptions): Promise<void> {
   const nowMs = Date.now()
   const { since, everywhere = false, follow = false } = options
   const grep = checkSearchText(options.grep)
@@ -83,8 +85,12 @@ export async function runLogs(service: string | undefined, options: LogsOptions)
   const count = toInteger('number', options.number, 0, LINES_MAX) ?? defaultCount
   const signal = interruptSignal()
   const socket = socketOf(options)
+  const replica = await findReplica(socket, name)
+  if (replica !== undefined && everywhere)
+    throw new UsageError('HOST:PORT is one replica; leave out --everywhere')
+  const service = replica?.service ?? name
   const sourceOf = (node?: string) => new HostLogSource(socket, node, { service, grep })
-  const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf()]
+  const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
   const printer = new LogPrinter(formatFor(service, options), everywhere ? HOLD_MS : 0)
 
   // The newest lines that match can be anywhere in a log.

@@ -1,6 +1,7 @@
 import { apiRequest, type RolloutOutcome, WATCH_MS_MAX } from '../../cluster/api/index.ts'
 import { parseDuration, systemClock } from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
+import { findReplica } from '../client/find-replica.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { userName } from '../options/user-name.ts'
@@ -31,7 +32,12 @@ export const command: CommandSpec = {
     'With --everywhere, the first host that does not get ready ends the restart, and the others keep ' +
     'the old version. The agent does the work, so a lost terminal stops nothing. A second command ' +
     'follows the running deploy, and then makes its own. Ctrl-C stops only the deploy of its own command.\n\nExit status 0: all are ready. 1: one is not.',
-  examples: ['muster restart web', 'muster restart web --on web-2', 'muster restart web --everywhere'],
+  examples: [
+    'muster restart web',
+    'muster restart web --on web-2',
+    'muster restart web --everywhere',
+    'muster restart web-2:20417',
+  ],
   connection: 'api',
   run: (options, [service = '']) => runRestart(options as RestartOptions, service),
 }
@@ -57,6 +63,15 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     throw new UsageError('--at-once is for --everywhere')
   if (options.watchFor !== undefined && options.everywhere !== true)
     throw new UsageError('--watch-for is for --everywhere')
+  const replica = await findReplica(socketOf(options), service)
+  if (replica !== undefined) {
+    if ((options.on ?? options.everywhere ?? options.stop) !== undefined)
+      throw new UsageError('HOST:PORT is one replica; leave out --on, --everywhere and --stop')
+    const command = printable(`muster restart ${replica.service} --on ${replica.node}`)
+    if (replica.hasOthers)
+      throw new UsageError(`the first replica of a host restarts only with the others: ${command}`)
+    return await runRestart({ ...options, on: replica.node }, replica.service)
+  }
   if (options.everywhere === true) {
     if (!options.wait) throw new UsageError('--everywhere waits for each host; leave out --no-wait')
     const atOnce = toInteger('at-once', options.atOnce ?? '1', 1, 100)

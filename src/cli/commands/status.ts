@@ -7,7 +7,7 @@ import {
   type Summary,
   summaryLine,
 } from '../../cluster/api/index.ts'
-import { formatAge, isAtLeast, messageOf } from '../../base/tools/index.ts'
+import { count, formatAge, isAtLeast, messageOf } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
@@ -73,17 +73,18 @@ async function printOwnDrains(socket: string, server: string): Promise<void> {
 /** Formats the output of `muster status`. */
 export function statusText(status: AgentStatus): string {
   const { node, version, pid, services, balancer, alerts = [] } = status
-  const counts = Object.entries(status.members).filter(([, count]) => count > 0)
-  const memberCounts = counts.map(([state, count]) => `${count} ${state}`).join(', ')
+  const counts = Object.entries(status.members).filter(([, members]) => members > 0)
+  const memberCounts = counts.map(([state, members]) => `${members} ${state}`).join(', ')
   const parts = [`node ${node}  muster ${version}  pid ${pid}  members: ${memberCounts}`]
   if (services.length > 0) {
     const rows = services.map(service => [
       service.name,
       service.state,
       String(service.pid ?? '-'),
+      service.port === undefined ? '-' : `${node}:${service.port}`,
       service.reason ?? '',
     ])
-    parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'REASON'], ...rows]))
+    parts.push(formatTable([['SERVICE', 'STATE', 'PID', 'SERVER', 'REASON'], ...rows]))
   }
   parts.push(...(status.scale ?? []).map(scaleText))
   if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
@@ -174,9 +175,9 @@ function balancerParts(balancer: NonNullable<AgentStatus['balancer']>): string[]
   )
   for (const pool of pools) {
     const { title: name = pool.name, retries = 0, waiting = 0 } = pool
-    if (waiting > 0) parts.push(`pool ${name}: ${waiting} requests wait for a server`)
+    if (waiting > 0) parts.push(`pool ${name}: ${count(waiting, 'request')} waiting for a server`)
     if (retries > 0)
-      parts.push(`pool ${name}: ${retries} requests were retried since the last start or reload`)
+      parts.push(`pool ${name}: ${count(retries, 'request')} retried since the last start or reload`)
   }
   if (certificates.length > 0) parts.push(certificateTable(certificates))
   const notes = [
