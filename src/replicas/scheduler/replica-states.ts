@@ -29,7 +29,8 @@ interface StatesDeps {
 
 /** The facts about a ready instance that the supervisor does not know. */
 interface ReadyInstance {
-  readonly sinceMs: number
+  /** The time since which the instance waits for traffic. */
+  sinceMs: number
   isInTraffic: boolean
   downSinceMs?: number | undefined
 }
@@ -119,11 +120,7 @@ export class ReplicaStates {
       port: endpoint.port,
       ip: instance?.ip ?? serf.local().ip,
     } as const
-    for (
-      let pauseMs = ASK_PAUSE_MS_MIN;
-      !ready.isInTraffic;
-      pauseMs = Math.min(ASK_PAUSE_MS_MAX, pauseMs * 1.5)
-    ) {
+    for (let pauseMs = ASK_PAUSE_MS_MIN; ; pauseMs = Math.min(ASK_PAUSE_MS_MAX, pauseMs * 1.5)) {
       await sleep(clock, pauseMs)
       if (this.#ready.get(id) !== ready) return
       const answers = await peers
@@ -134,13 +131,14 @@ export class ReplicaStates {
         const { isInTraffic, isDrained, isEjected } = answers.get(name) ?? {}
         return isInTraffic || isDrained || isEjected
       })
-      // Balancers that do not answer say nothing against the replica.
-      const refusing = withPool.filter(name => answers.has(name) && !using.includes(name))
       const isLate = clock.nowMs() - ready.sinceMs >= ALL_BALANCERS_MS
-      ready.isInTraffic =
-        using.length === withPool.length || (isLate && (using.length > 0 || refusing.length === 0))
+      const isConfirmed = using.length === withPool.length || (isLate && using.length > 0)
+      // Silent balancers say nothing against the replica. But only an answer is final.
+      const isAssumed = isLate && !withPool.some(name => answers.has(name))
+      if (ready.isInTraffic && !isAssumed) ready.sinceMs = clock.nowMs()
+      ready.isInTraffic = isConfirmed || isAssumed
+      if (isConfirmed) return onChange()
     }
-    onChange()
   }
 }
 

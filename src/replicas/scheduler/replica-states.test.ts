@@ -1,0 +1,49 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { expect, test } from 'vitest'
+import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import type { PeerQueries } from '../../cluster/peers/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { ServiceStatus } from '../../host/supervisor/index.ts'
+import { ReplicaStates } from './replica-states.ts'
+
+type Balancer = 'silent' | 'refuses' | 'uses'
+
+/** Makes a host with one ready replica. @returns a function that lets time pass, and tells the replica's state */
+function readyReplica() {
+  const clock = new VirtualClock()
+  const answers = new Map<string, object>()
+  const states = new ReplicaStates({
+    clock,
+    serf: {
+      members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
+      local: () => ({ name: 'a' }),
+    } as unknown as GossipBackend,
+    peers: { askBalancers: async () => answers } as unknown as PeerQueries,
+    onChange: () => {},
+  })
+  const status = { name: 'web', state: 'ready', instance: { id: '1' }, endpoint: { pool: 'web' } }
+  const stateNow = () => states.of([status as ServiceStatus], () => false)[0]?.state
+  return async (balancer: Balancer, seconds: number) => {
+    if (balancer === 'silent') answers.clear()
+    else answers.set('lb', { hasPool: true, isInTraffic: balancer === 'uses' })
+    for (let tenths = 0; tenths < seconds * 10; tenths++) {
+      stateNow()
+      clock.advance(100)
+      await nextTurn()
+    }
+    return stateNow()
+  }
+}
+
+test('a replica that the balancer cannot reach fails, also if the balancer was silent at first', async () => {
+  const stateAfter = readyReplica()
+  expect(await stateAfter('silent', 5)).toBe('serving')
+  expect(await stateAfter('refuses', 15)).toBe('failed')
+})
+
+test('a balancer that was silent for long gets time to take a replica into traffic', async () => {
+  const stateAfter = readyReplica()
+  await stateAfter('silent', 60)
+  expect(await stateAfter('refuses', 5)).not.toBe('failed')
+  expect(await stateAfter('uses', 3)).toBe('serving')
+})
