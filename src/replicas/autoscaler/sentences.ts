@@ -135,7 +135,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
   },
   'scale-orchestrator-waits': {
     ...OF_POOL,
-    level: 'intended',
+    level: 'notice',
     sentence: ({ pool, workload, replicas, wanted, by }) =>
       say`pool ${pool} should have ${count(wanted, 'replica')}, but ${workload} keeps ${replicas} until ${by} is over`,
   },
