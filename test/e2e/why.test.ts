@@ -325,7 +325,8 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
-  const lb = balancer(tier, { web: { check: { http: '/up', interval: '200ms', timeout: '1s' } } })
+  // Outlier detection would replace the frozen process of a6, maybe before the test has seen it.
+  const lb = balancer(tier, { web: { ...CHECK, outliers: false } })
   await untilBalances(lb)
   const dying = ['sh', '-c', 'echo Error: no database; echo Node.js v20; exit 3']
   const a = Object.fromEntries(
