@@ -54,11 +54,9 @@ test('a time without an agent is not known, and its old counters raise no alert'
     /^unknown: Not known: the agent of lb-2 did not run from/,
   )
   expect(afterStart).not.toMatch(/(answers? with|has) errors/)
-  await untilSaid(
-    site,
-    lb1,
-    /At least [\d,]+ requests for web failed in \d+ s, with status 502.*lacks requests of lb-2/,
-  )
+  // The pool is named once: with the count, or as the cause if all its servers have failed equally.
+  const said = await untilSaid(site, lb1, /At least [\d,]+ requests .*502.*lacks requests of lb-2/)
+  expect(said).toMatch(/(for|pool) web /)
 })
 
 test('visitors who get the backup server are affected, and no balancer calls itself cut off', async () => {
