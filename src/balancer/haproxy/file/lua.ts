@@ -150,6 +150,12 @@ end
 -- Runs before each attempt of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
 -- the request would go to and fro between two of them. So it marks them down, until their next good check.
 local function attempt(txn)
+  -- HAProxy 3 evaluates \`sni\` twice for each attempt. Older versions do it once, and have no \`txn.conn_retries\`.
+  local retries = txn.f.txn_conn_retries and txn.f:txn_conn_retries()
+  if retries then
+    if retries == txn:get_var('txn.muster_retries') then return end
+    txn:set_var('txn.muster_retries', retries)
+  end
   local last, failures = txn:get_var('txn.muster_server'), txn:get_var('txn.muster_failures') or 0
   txn:set_var('txn.muster_server', txn.f:srv_name())
   if last == nil or last == 'muster_queue' then return end
