@@ -448,13 +448,17 @@ export class Election {
   }
 
   /**
-   * Returns keepalived's unicast peers. In the role `listening`, only the active balancer is a peer, so
-   * that the packets of another listening balancer are not mistaken for the active balancer's.
+   * Returns keepalived's unicast peers. In the role `listening`, the peers are the active balancer and
+   * its possible successors, so that a move does not look like silence. Other listening balancers are
+   * left out, because their packets would be mistaken for the active balancer's.
    */
   #peersOf({ others }: ElectionView): string[] {
-    const active = others.filter(({ node }) => this.active.names.includes(node))
-    if (!this.memory.isListening || active.length === 0) return this.#peers.sources()
-    return active.flatMap(({ source }) => source ?? []).sort()
+    const isActive = ({ node }: Other) => this.active.names.includes(node)
+    if (!this.memory.isListening || !others.some(isActive)) return this.#peers.sources()
+    return others
+      .filter(other => isActive(other) || (isCandidate(other) && other.role !== 'listening'))
+      .flatMap(({ source }) => source ?? [])
+      .sort()
   }
 
   #forwardTargetOf({ others }: ElectionView): Other | undefined {

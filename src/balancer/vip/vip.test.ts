@@ -195,6 +195,12 @@ test('a balancer sends VRRP also to one that only the others have heard, for a d
   expect(election.decide(view([other(2)]), 23.5 * 3_600_000).peers).toEqual(['10.0.0.2'])
 })
 
+test('a listening balancer hears the active one and its successors, but no other listening one', () => {
+  const others = [other(2, HELD), other(3), other(4, { role: 'listening' })]
+  const { peers } = new Election(IP, undefined, 0).decide(view(others), 0)
+  expect(peers).toEqual(['10.0.0.2', '10.0.0.3'])
+})
+
 test('an address goes to the interface of its subnet, and with a hook to that of the ring', () => {
   const own = [
     { interface: 'eth0', ip: '192.168.1.5', prefixLength: 24 },
