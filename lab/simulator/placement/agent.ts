@@ -31,6 +31,8 @@ const JOIN_ALONE_MS = 1_000
 const JOIN_MS = 30_000
 /** An agent notices a sleep that is longer than this. */
 const SLEEP_MS = 3_000
+/** A drain believes the announcement of a member that does not answer for this long (docs/scaling.md). */
+const BELIEVED_AFTER_MS = 10_000
 
 /** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */
 export class Agent {
@@ -42,6 +44,8 @@ export class Agent {
   readonly #peers = new Map<string, Peer>()
   /** The members that have changed since the last pass. */
   readonly #changed = new Set<string>()
+  /** Maps a host to the time of the first ask since its last answer. */
+  readonly #unansweredSinceMs = new Map<string, number>()
   #balancerTags: Tags = {}
   #balancer: World['balancer']
   #tagsJson = ''
@@ -80,6 +84,15 @@ export class Agent {
   noteSleep(sleptMs: number): void {
     if (sleptMs > SLEEP_MS) this.#placement.wasAway(this.#fleet.clock.nowMs())
     this.wake()
+  }
+
+  /** Returns the serving replicas that a living host has announced, if it has long been silent. Else 0. */
+  believed(host: string, service: string): number {
+    const peer = this.#peers.get(host)
+    const sinceMs = this.#unansweredSinceMs.get(host) ?? Infinity
+    const isBelieved =
+      peer?.status === 'alive' && this.#fleet.clock.nowMs() >= sinceMs + BELIEVED_AFTER_MS
+    return isBelieved ? (peer.locals.get(service)?.serving ?? 0) : 0
   }
 
   stop(): void {
@@ -189,8 +202,10 @@ export class Agent {
   #ask(id: number, service: string, host: string): void {
     const { ring, clock, config } = this.#fleet
     const asked = this.#fleet.machine(host)
+    if (!this.#unansweredSinceMs.has(host)) this.#unansweredSinceMs.set(host, clock.nowMs())
     const take = (local: LocalReplicas | undefined) => {
       if (this.#isStopped || local === undefined) return
+      this.#unansweredSinceMs.delete(host)
       this.#placement.answered(id, host, local, clock.nowMs())
       this.wake()
     }

@@ -28,7 +28,7 @@ export class Fleet implements FleetPart {
   /** A sentence for each drain that left too few replicas. */
   readonly violations: string[] = []
   onNews: ((line: string) => void) | undefined
-  #losses: { readonly service: string; readonly atMs: number }[] = []
+  #losses: { readonly host: string; readonly service: string; readonly atMs: number }[] = []
   /** Without this cache, each of 50 hosts would read each new tag. */
   readonly #peers = new Map<string, Peer>()
 
@@ -102,8 +102,8 @@ export class Fleet implements FleetPart {
     this.say(`  ${name} ${effect.kind}s ${effect.service}: ${Object.values(effect.cause).join(' ')}`)
   }
 
-  noteLoss(service: string): void {
-    this.#losses.push({ service, atMs: this.clock.nowMs() })
+  noteLoss({ name }: MachinePart, service: string): void {
+    this.#losses.push({ host: name, service, atMs: this.clock.nowMs() })
   }
 
   /** A drain must leave N replicas. If N has risen and the host cannot know it yet, its own number counts. */
@@ -116,8 +116,13 @@ export class Fleet implements FleetPart {
       this.desiredOf(service),
       machine.agent?.locals.get(name)?.desired ?? Infinity,
     )
+    const counted = this.hosts.map(host => {
+      const lost = this.#losses.filter(loss => loss.host === host.name && loss.service === name)
+      const believed = machine.agent?.believed(host.name, name) ?? 0
+      return Math.max(host.replicas.serving(name) + lost.length, believed)
+    })
+    if (sum(counted) >= desired) return
     const left = this.serving(name)
-    if (left + this.#losses.filter(loss => loss.service === name).length >= desired) return
     this.noteViolation(`a drain on ${machine.name} left ${left} of ${desired} replicas of ${name}`)
   }
 

@@ -49,7 +49,7 @@ export interface FleetPart {
   between(min: number, max: number): number
   peerOf(member: SerfMember): Peer
   noteEffect(machine: MachinePart, effect: Exclude<PlacementEffect, { kind: 'ask' }>): void
-  noteLoss(service: string): void
+  noteLoss(machine: MachinePart, service: string): void
   noteDrain(machine: MachinePart, service: string): void
 }
 
@@ -72,6 +72,7 @@ export interface MachinePart {
     | {
         readonly locals: ReadonlyMap<string, LocalReplicas>
         wake(): void
+        believed(host: string, service: string): number
         answer(service: string): LocalReplicas | undefined
       }
     | undefined

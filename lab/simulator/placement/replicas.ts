@@ -66,7 +66,7 @@ export class Replicas {
     this.#machine.run(() => {
       for (const instance of this.#instances) {
         if (instance.service !== service || instance.state !== 'serving') continue
-        this.#fleet.noteLoss(service)
+        this.#fleet.noteLoss(this.#machine, service)
         this.#crashed(instance)
       }
     })
@@ -79,7 +79,7 @@ export class Replicas {
   clear(): void {
     const serving = this.#instances.filter(({ state }) => state === 'serving')
     this.#instances = []
-    for (const { service } of serving) this.#fleet.noteLoss(service)
+    for (const { service } of serving) this.#fleet.noteLoss(this.#machine, service)
   }
 
   #launch(instance: Instance, pauseMs: number): void {
