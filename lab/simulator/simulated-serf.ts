@@ -5,7 +5,7 @@ import {
   type Member,
   PROFILES,
 } from '../../src/gossip/memberlist/index.ts'
-import { SerfCore, type SerfEffect } from '../../src/gossip/serf/index.ts'
+import { isMemberEvent, SerfCore, type SerfEffect } from '../../src/gossip/serf/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 /** The functions of memberlist that Serf uses. `SimulatedMember` provides them. */
@@ -31,6 +31,8 @@ export class SimulatedSerf {
   readonly core: SerfCore
   /** How often each user event was delivered, by its name. */
   readonly delivered = new Map<string, number>()
+  /** Called when Serf's view of a member changes. That can be later than memberlist's, if it flaps. */
+  onChange: ((member: string) => void) | undefined
   readonly #name: string
   readonly #clock: VirtualClock
   readonly #floor: SerfFloor
@@ -109,10 +111,12 @@ export class SimulatedSerf {
     else if (effect.kind === 'send-until-acked') this.#floor.tell(effect.nodes, effect.body)
     else if (effect.kind === 'ping-failed-member') this.#floor.greet(effect.node, effect.to)
     else if (effect.kind === 'join-failed-member') this.#reconnect(effect.address)
+    else if (effect.kind === 'member-changed') this.onChange?.(effect.member.name)
     else if (effect.kind === 'event') this.#happened(effect.event)
   }
 
   #happened(event: Extract<SerfEffect, { kind: 'event' }>['event']): void {
+    if (isMemberEvent(event)) for (const { name } of event.members) this.onChange?.(name)
     if (event.kind === 'user') {
       this.delivered.set(event.name, (this.delivered.get(event.name) ?? 0) + 1)
       this.#floor.delivered(event.name)

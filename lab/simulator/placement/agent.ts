@@ -1,4 +1,4 @@
-import type { Timer } from '../../../src/base/tools/index.ts'
+import { assert, type Timer } from '../../../src/base/tools/index.ts'
 import {
   balancerViewIn,
   downTags,
@@ -58,6 +58,11 @@ export class Agent {
     this.#fleet = fleet
     this.#machine = machine
     this.#member = fleet.ring.start(machine.name)
+    assert(this.#member.serf !== undefined, 'the ring runs Serf')
+    this.#member.serf.onChange = member => {
+      this.#changed.add(member)
+      this.wake()
+    }
     const { disk } = machine
     const nowMs = fleet.clock.nowMs()
     const saved = disk && readSavedPlacement(JSON.parse(JSON.stringify(disk.saved)), nowMs - disk.atMs)
@@ -74,11 +79,6 @@ export class Agent {
       this.#isWoken = false
       this.#pass()
     })
-  }
-
-  noteChange(member: string): void {
-    this.#changed.add(member)
-    this.wake()
   }
 
   noteSleep(sleptMs: number): void {

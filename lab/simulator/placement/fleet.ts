@@ -44,8 +44,6 @@ export class Fleet implements FleetPart {
       return new Machine(this, `m${i + 1}`, { isHost: i < hosts, isBalancer })
     })
     this.hosts = this.machines.slice(0, hosts)
-    this.ring.onChange = (observer, _, member) =>
-      this.machine(observer.name).agent?.noteChange(member.name)
     for (const { pool, min } of config.services) if (pool !== undefined) this.wanted.set(pool, min)
     for (const machine of this.machines)
       this.clock.after(this.between(0, BOOT_MS), () => machine.boot())
