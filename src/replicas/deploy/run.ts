@@ -72,7 +72,7 @@ export class DeployRun {
     this.#signal = AbortSignal.any([deps.interrupt, deps.agentStop])
   }
 
-  /** Resolves when the record has its `end`. Never rejects. */
+  /** Runs the deploy. Resolves when it is over, and its outcome is in the record. Never rejects. */
   async run(): Promise<void> {
     const { record, reporter, agentStop, save } = this.#deps
     try {

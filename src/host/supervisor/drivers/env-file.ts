@@ -52,8 +52,8 @@ export function readEnvFile(path: string, user: string | undefined): string {
 }
 
 /**
- * Returns the account that reads the file: the owner of the given part of its path. If that owner is
- * root, returns `nobody` instead. If the part's group can change the part, `nobody` gets that group.
+ * Returns the account that reads the file: the owner of this path entry. If root owns the entry,
+ * returns the user `nobody` instead, with the entry's group if that group can change the entry.
  */
 function ownerOf({ uid, gid, sharedWith }: PathEntry) {
   if (uid !== 0)

@@ -124,7 +124,7 @@ export class Reporter {
   #own: BalancerImpact = NO_IMPACT
   #moment: ReportMoment | undefined
   #momentJson = ''
-  /** The requests a second of this balancer. Undefined in the first second. */
+  /** This balancer's requests per second. Undefined until the first sample. */
   #rate: number | undefined
   #seconds = 0
   #watchers = 0

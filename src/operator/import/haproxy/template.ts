@@ -28,8 +28,8 @@ interface Part {
 }
 
 /**
- * Makes a template from a haproxy.cfg. The template has the same text, and each backend gets a loop over
- * the members of a pool. Only a `Remark` can change a line, and each remark is reported as a difference.
+ * Makes a template from a haproxy.cfg: copies its lines, and adds a loop over a pool's members to each
+ * backend. Any other change needs a `Remark`, which tells the operator of the difference.
  */
 export function importHaproxy({ path, text }: SourceFile): Imported {
   const lines = linesOf(text)

@@ -21,8 +21,8 @@ import type { ShipSettings } from '../../schema.ts'
 import type { Rejected } from '../../sink.ts'
 
 /**
- * The most records in one request. A page of very short lines has thousands of records, and their fields
- * make the request much larger than the page.
+ * The maximum number of records in one request. One read from a log can bring thousands of short
+ * lines. Each becomes a record with extra fields, so the request would be much larger than the lines.
  */
 const BATCH_RECORDS_MAX = 2_000
 /**

@@ -169,8 +169,8 @@ function lastOutput({ service }: ServiceCase): string {
 }
 
 /**
- * Says that a service has ended and is not restarted. The sentence does not blame the restart settings,
- * because a job also stays ended if its exit status is unknown.
+ * Says that a service has ended and is not restarted. The setting `restart` is not always the cause:
+ * Muster also does not restart a job that may have succeeded, but whose exit status is unknown.
  */
 function endedSentence(about: ServiceCase): string {
   const { name, pool, reason, stateAgeMs } = about.service
