@@ -73,7 +73,11 @@ export class SimulatedMember {
     const { random, clock } = world
     this.serf = withSerf ? this.#withSerf() : undefined
     const delegate = this.serf?.swimDelegate() ?? emptyDelegate
-    this.swim = new Swim(config, { random, delegate, codec, table: codec.table(random) }, clock.nowMs())
+    this.swim = new Swim(
+      config,
+      { random, delegate, codec, table: codec.table(random), wallMs: () => clock.wallMs() },
+      clock.nowMs(),
+    )
     this.#perform(this.swim.tick(clock.nowMs()))
   }
 

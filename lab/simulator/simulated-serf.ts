@@ -43,7 +43,7 @@ export class SimulatedSerf {
     this.#name = name
     this.#clock = clock
     this.#floor = floor
-    this.core = new SerfCore(configOf(name), random, clock.nowMs())
+    this.core = new SerfCore({ ...configOf(name), wallMs: () => clock.wallMs() }, random, clock.nowMs())
   }
 
   /** The delegate that memberlist calls. */

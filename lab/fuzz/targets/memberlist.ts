@@ -175,7 +175,7 @@ const swim = target<Framed>({
       queued: () => 0,
       localState: () => new Uint8Array(0),
     }
-    const core = new Swim(config, { random, delegate: host }, 0)
+    const core = new Swim(config, { random, delegate: host, wallMs: () => 0 }, 0)
     let nowMs = 0
     return (_, bytes) => {
       let parts: Uint8Array[] = []

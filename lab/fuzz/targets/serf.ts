@@ -73,6 +73,7 @@ const messages = target({
 })
 
 const CONFIG = {
+  wallMs: () => 0,
   name: 'self',
   retransmitMult: 4,
   gossipIntervalMs: 200,

@@ -31,6 +31,7 @@ export {
   type Words,
 } from './alert-type.ts'
 export { type Backoff, backoffMs } from './backoff.ts'
+export { isPlausibleTime } from './plausible-time.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
 export { parseDuration, writeDuration } from './duration.ts'

@@ -75,7 +75,9 @@ export function serverName(
   { pool, port }: Endpoint,
   all: readonly Endpoint[],
 ): string {
-  return all.filter(other => other.pool === pool).length === 1 ? member.name : `${member.name}:${port}`
+  let count = 0
+  const hasSeveral = all.some(other => other.pool === pool && ++count > 1)
+  return hasSeveral ? `${member.name}:${port}` : member.name
 }
 
 /** Makes the value of a pool's tag. Sorts endpoints by port, so their order does not matter. */

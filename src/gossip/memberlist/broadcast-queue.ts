@@ -1,3 +1,8 @@
+import { PACKET_BYTES_MAX } from './wire/packet.ts'
+
+/** Serf's `MaxQueueDepth`. */
+const QUEUED_MAX = 4096
+
 export interface Broadcast {
   readonly message: Uint8Array
   /** A newer broadcast replaces an older one with the same key. */
@@ -39,7 +44,10 @@ export class BroadcastQueue {
       this.#queue.splice(this.#indexFor(replaced), 1)
       replaced.done?.()
     }
+    // Messages with a key are limited by the number of members. Any member can send endless others.
+    if (key === undefined && message.length > PACKET_BYTES_MAX) return done?.()
     this.#insert(added)
+    if (key === undefined) this.prune(QUEUED_MAX)
   }
 
   /**

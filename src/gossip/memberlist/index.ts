@@ -17,7 +17,9 @@ export {
   MemberInfoGetters,
   type SwimEntry,
   type Member,
+  MEMBERS_MAX,
   type MemberState,
+  NAME_LENGTH_MAX,
   sameBytes,
   sameVersions,
 } from './member.ts'

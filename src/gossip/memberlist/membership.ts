@@ -36,6 +36,7 @@ export interface SwimContext {
    * The member names that are claimed by two addresses. The members with these names are probed next.
    */
   readonly conflictingNames: Set<string>
+  readonly wallMs: () => number
   readonly encode: (message: PacketMessage) => Uint8Array
   /** Returns a shared object with the same fields, to save memory. */
   readonly intern: (info: MemberInfo) => MemberInfo
@@ -44,6 +45,8 @@ export interface SwimContext {
 }
 
 const U32_MAX = 0xffff_ffff
+/** Incarnations up to this number plus the Unix time in seconds are accepted. No honest member counts so far. */
+const INCARNATION_BASE = 2 ** 30
 
 /** The fields that an alive message and an entry of a push/pull have in common. */
 type AliveFields = Omit<Alive, 'type' | 'node'>
@@ -113,6 +116,7 @@ export class Membership {
     const { node, from, incarnation } = suspect
     const member = table.get(node)
     if (member === undefined || incarnation < member.incarnation) return
+    if (!this.#leavesRoom(incarnation, member)) return
     if (member.state === 'suspect') return this.#confirmSuspicion(member, suspect, nowMs)
     if (member.state !== 'alive') return
     if (this.isLocal(member)) return this.#refute(incarnation, nowMs)
@@ -128,6 +132,7 @@ export class Membership {
     const { table, emit } = this.#context
     const member = table.get(dead.node)
     if (member === undefined || dead.incarnation < member.incarnation) return
+    if (!this.#leavesRoom(dead.incarnation, member)) return
     this.#endSuspicion(member)
     if (!isUp(member)) return
     const isSelf = this.isLocal(member)
@@ -157,10 +162,20 @@ export class Membership {
 
   #canChangeMember(node: string, alive: AliveFields): boolean {
     const member = this.#context.table.get(node)
+    if (!this.#leavesRoom(alive.incarnation, member)) return false
     if (member === undefined) return isValid(node, alive)
     if (this.isLeaving && this.isLocal(member)) return false
     // A node that has restarted at another address counts its incarnations from 1 again.
     return (!this.#isOld(member, alive) || this.#hasOtherAddress(member, alive)) && isValid(node, alive)
+  }
+
+  /**
+   * False for an incarnation so high that the member could not refute it. The limit rises by one each
+   * second, so each accepted incarnation soon has room above it (docs/decisions/0051).
+   */
+  #leavesRoom(incarnation: number, member: Member | undefined): boolean {
+    if (incarnation <= Math.max(INCARNATION_BASE, member?.incarnation ?? 0)) return true
+    return incarnation < Math.min(INCARNATION_BASE + this.#context.wallMs() / 1_000, U32_MAX)
   }
 
   #isOld(member: Member, { incarnation }: AliveFields): boolean {

@@ -50,7 +50,11 @@ class TestNode {
       packetOverheadBytes: 0,
       membersMax: more.membersMax ?? 100,
     }
-    this.swim = new Swim(config, { random: seededRandom(1), delegate: { ...host, ...more.host } }, 0)
+    this.swim = new Swim(
+      config,
+      { random: seededRandom(1), wallMs: () => this.nowMs, delegate: { ...host, ...more.host } },
+      0,
+    )
     for (let number = 2; number <= members; number++) this.receive(alive(number))
   }
 
@@ -530,4 +534,23 @@ test('a node can ping a member at any time, and the ack changes nothing', () => 
   if (ping?.type !== 'ping') throw new Error('no ping')
   expect(node.receive({ type: 'ack', seqNo: ping.seqNo, payload: undefined })).toEqual([])
   expect(node.swim.pingMember('nobody', node.nowMs)).toEqual([])
+})
+
+test('an incarnation that a member could not outbid is ignored, and the highest other one can be refuted', () => {
+  const node = new TestNode(2)
+  const incarnation = 0xffff_ffff
+  node.receive({ type: 'dead', incarnation, node: 'm2', from: 'm2' })
+  node.receive({ type: 'suspect', incarnation, node: 'us', from: 'm2' })
+  node.receive(alive(3, { incarnation }))
+  node.merge(entry(2, 3, { incarnation }), entry(4, 0, { incarnation }))
+  expect([...node.swim.members()].map(m => [m.name, m.state, m.incarnation])).toEqual([
+    ['us', 'alive', 1],
+    ['m2', 'alive', 1],
+  ])
+  node.run(1)
+  node.receive({ type: 'dead', incarnation: 2 ** 30, node: 'm2', from: 'm2' })
+  expect(node.state('m2')).toBe('left')
+  node.run(1_000)
+  node.receive(alive(2, { incarnation: 2 ** 30 + 1 }))
+  expect(node.state('m2')).toBe('alive')
 })

@@ -37,6 +37,8 @@ export interface MessageCodec {
 export interface SwimDeps {
   readonly random: Random
   readonly delegate: Delegate
+  /** Returns the wall clock, which limits the incarnations. */
+  readonly wallMs: () => number
   readonly codec?: MessageCodec
   /** Must be empty. Default: a `PlainTable`. */
   readonly table?: SwimTable
@@ -92,6 +94,7 @@ export class Swim {
       awareness: new Awareness(config.awarenessMaxMultiplier),
       timers: this.#timers,
       conflictingNames: new Set(),
+      wallMs: deps.wallMs,
       encode: message => this.#codec.encode(message),
       intern: info => this.#codec.intern?.(info) ?? info,
       emit: effect => void this.#effects.push(effect),

@@ -47,8 +47,15 @@ export type SerfEffect =
   | { readonly kind: 'query-answer'; readonly ltime: LTime; readonly answer: QueryAnswer }
   /** Tell the caller of `query` that no more answers follow. */
   | { readonly kind: 'query-end'; readonly ltime: LTime }
+  /** The peer of this push/pull has a Lamport clock that no honest ring reaches. */
+  | { readonly kind: 'poisoned-peer' }
   | { readonly kind: 'warning'; readonly sentence: string; readonly fields: LogFields }
 
 export function warning(sentence: string, fields: LogFields = {}): SerfEffect {
   return { kind: 'warning', sentence, fields }
+}
+
+/** Returns the warning about a message whose time `LamportClock.witness` has refused. */
+export function tooFarAhead(type: string, ltime: LTime): SerfEffect[] {
+  return [warning('ignored a message with a Lamport time that no ring reaches', { type, ltime })]
 }

@@ -48,7 +48,7 @@ export interface QueryEvent {
   respond(payload: Uint8Array): Promise<void>
 }
 
-/** The members have voted that another node keeps our name. This agent stops gossiping. */
+/** The members have voted that another node keeps our name. This agent is silent while that node answers. */
 export interface ConflictLostEvent {
   readonly kind: 'conflict-lost'
   readonly name: string

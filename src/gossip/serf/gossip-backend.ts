@@ -19,6 +19,8 @@ export type SerfAlert =
       readonly address: string
       readonly rival: string
     }
+  /** A member has a Lamport clock that no honest ring reaches. Stock Serf takes any time, and keeps it. */
+  | { readonly code: 'clock-poisoned'; readonly member: string }
   /** A node encrypts its messages with a key that this node does not have. */
   | { readonly code: 'key-mismatch'; readonly ip: string; readonly member: string | undefined }
   /**

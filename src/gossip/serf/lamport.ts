@@ -1,25 +1,34 @@
-/**
- * A Lamport time (Lamport 1978). Values above 2^53 − 1 are refused. No real cluster reaches
- * them.
- */
-export type LTime = number
+import { isPlausibleTime } from '../../base/tools/index.ts'
 
-export const LTIME_MAX: LTime = Number.MAX_SAFE_INTEGER
+/** A Lamport time (Lamport 1978). */
+export type LTime = number
 
 /** A Lamport clock. Serf has one each for member changes, user events and queries. */
 export class LamportClock {
+  readonly #wallMs: () => number
   #time: LTime = 1
+
+  constructor(wallMs: () => number) {
+    this.#wallMs = wallMs
+  }
 
   time(): LTime {
     return this.#time
   }
 
   increment(): void {
-    this.#time = Math.min(this.#time + 1, LTIME_MAX)
+    this.#time++
   }
 
-  /** Moves the clock past `seen`, the time of a message from another node. */
-  witness(seen: LTime): void {
-    if (seen >= this.#time) this.#time = Math.min(seen + 1, LTIME_MAX)
+  /**
+   * Moves the clock past `seen`, the time of a message from another node.
+   * @returns false if no honest ring can have counted so far, even with one step each millisecond. Then
+   *   the clock is unchanged, and the message must be ignored
+   */
+  witness(seen: LTime): boolean {
+    if (seen < this.#time) return true
+    if (!isPlausibleTime(seen, this.#wallMs())) return false
+    this.#time = seen + 1
+    return true
   }
 }

@@ -1,5 +1,4 @@
 import { CodecError, concat, decodeMsgpack, encodeMsgpack, wire } from '../../base/codec/index.ts'
-import { LTIME_MAX } from './lamport.ts'
 
 /**
  * Longest timeout of a query: 2^53 − 1 ns, or 104 days. A longer timeout is reduced to this.
@@ -12,7 +11,8 @@ export const TIMEOUT_NS_MAX = Number.MAX_SAFE_INTEGER
 export const QueryFlag = { ack: 1, noBroadcast: 2 } as const
 
 const { bool, bytes, cappedUint, emptyAsNil, list, map, optional, record, text, uint } = wire
-const lamportTime = uint(LTIME_MAX)
+/** Go has 64 bits. A time that is reduced here is far too high for `LamportClock.witness`. */
+const lamportTime = cappedUint(Number.MAX_SAFE_INTEGER)
 const [uint8, uint16, uint32] = [uint(0xff), uint(0xffff), uint(0xffff_ffff)]
 const payload = emptyAsNil(bytes)
 

@@ -12,7 +12,7 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ name }) => name,
     title: has('the name of another host'),
     sentence: ({ name, rival }) =>
-      say`${name} has lost its name: another host${ifKnown` (${rival})`} is also called ${name}, so this one does not gossip any more; change node.name here and restart the agent`,
+      say`${name} has lost its name: another host${ifKnown` (${rival})`} is also called ${name}, so this one does not gossip while the other one answers; change node.name here and restart the agent`,
   },
   'name-claimed': {
     topic: 'member',
@@ -21,6 +21,14 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     title: has('the name of another host'),
     sentence: ({ name, address, rival }) =>
       say`two hosts are called ${name}: ${address} and ${rival}; ${rival} gets no traffic until its node.name is changed`,
+  },
+  'clock-poisoned': {
+    topic: 'member',
+    level: 'error',
+    subject: ({ member }) => member,
+    title: has('a forged Lamport clock'),
+    sentence: ({ member }) =>
+      say`${member} has a Lamport clock that no honest ring reaches, so its queries, events and leaves are ignored. Somebody with the ring key has forged a message, and stock Serf agents keep such a time. See docs/keys.md, "If a key was stolen"`,
   },
   'key-mismatch': {
     topic: 'member',

@@ -19,6 +19,8 @@ import { isContainerAgent } from '../../../cluster/tags/index.ts'
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
+/** The pause also grows with the ring, because a member can invent others. Up to 100 members, it does not. */
+const PAUSE_MS_PER_MEMBER = 2.5
 /** An alert is raised after this time without an answer. A single lost packet must not raise it. */
 const WARN_AFTER_MS = 3_000
 
@@ -148,7 +150,11 @@ export class MemberPings {
       pinged.isConfirmed ||= result === 'answered'
       if (this.agentOf(name) !== before) this.#changes.notify()
       if (result === 'answered' && !pinged.hasFailed) return
-      const pauseMs = Math.max(PAUSE_MS_MIN, (clock.nowMs() - startMs) * PAUSE_PER_SILENCE)
+      const pauseMs = Math.max(
+        PAUSE_MS_MIN,
+        this.#members.size * PAUSE_MS_PER_MEMBER,
+        (clock.nowMs() - startMs) * PAUSE_PER_SILENCE,
+      )
       await sleep(clock, Math.min(PAUSE_MS_MAX, pauseMs), signal).catch(() => undefined) // aborted
     }
   }

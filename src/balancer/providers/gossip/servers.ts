@@ -8,10 +8,16 @@ import {
   readEndpoints,
   serverName,
   localReplicasIn,
+  mayHaveServers,
   usesPortOfPool,
 } from '../../../cluster/tags/index.ts'
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
+/**
+ * When the earlier members have this many servers, at one IP address or in all, a member's tags are not
+ * read. A member can invent others, and each of them can announce hundreds of ports.
+ */
+const SERVERS_MAX = { atOneIp: 1_024, inAll: 20_000 }
 /** Maximum number of invalid tags that are logged. */
 const LOGGED_MAX = 1024
 
@@ -75,7 +81,18 @@ export class ServerView {
       [...servers.values()].map(server => ({ ...server, liveness: 'reaped' as const })),
     )
     for (const [name] of reaped) this.#serversByMember.delete(name)
-    return [...reapedServers, ...members.flatMap(member => this.#serversOfMember(member))]
+    const servers: WantedServer[] = reapedServers
+    const countsByIp = new Map<string, number>()
+    for (const member of members) {
+      const count = countsByIp.get(member.ip) ?? 0
+      const hasRoom = count < SERVERS_MAX.atOneIp && servers.length < SERVERS_MAX.inAll
+      if (!hasRoom && mayHaveServers(member.tags))
+        this.#reportInvalid(member, 'the members before it have too many servers')
+      const own = this.#serversOfMember(member, hasRoom ? this.#readTags(member) : [])
+      countsByIp.set(member.ip, count + own.length)
+      servers.push(...own)
+    }
+    return servers
   }
 
   /**
@@ -99,8 +116,8 @@ export class ServerView {
     this.#outdated = new Set(outdated.map(({ key }) => key))
   }
 
-  #serversOfMember(member: SerfMember): WantedServer[] {
-    const announced = new Map(this.#readTags(member).map(server => [keyOf(server), server]))
+  #serversOfMember(member: SerfMember, servers: readonly WantedServer[]): WantedServer[] {
+    const announced = new Map(servers.map(server => [keyOf(server), server]))
     const before = this.#serversByMember.get(member.name)
     const liveness = member.status === 'left' ? 'left' : 'withdrawn'
     const withdrawn = [...(before ?? [])]

@@ -1,7 +1,7 @@
 import type { Address, Deps } from '../../../base/tools/index.ts'
 import type { MemberChange, Delegate, SwimConfig } from '../swim-types.ts'
 import type { Keyring } from '../wire/keyring.ts'
-import type { Member } from '../member.ts'
+import { type Member, MEMBERS_MAX } from '../member.ts'
 import type { Versions } from '../wire/messages.ts'
 import { PROFILES, type Profile, type Timing } from '../profiles.ts'
 import { ENCRYPTION_OVERHEAD_BYTES } from '../wire/encryption.ts'
@@ -40,7 +40,7 @@ export interface MemberlistConfig {
 export interface MemberlistDelegate extends Delegate {
   /** @param usesRetiredKey true if only a retired key could decrypt the message */
   userMessage(body: Uint8Array, usesRetiredKey: boolean): void
-  mergeState(state: Uint8Array, join: boolean): void
+  mergeState(state: Uint8Array, join: boolean, peerIp: string): void
   changed(change: MemberChange, member: Member): void
   conflict(existing: Member, other: Address): void
   pingDone(member: Member, rttMs: number, payload: Uint8Array | undefined): void
@@ -62,9 +62,6 @@ export interface JoinResult {
   readonly answered?: readonly Address[]
   readonly errors: readonly { readonly address: string; readonly error: Error }[]
 }
-
-/** A node that knows this many members ignores new ones, to limit memory. */
-const MEMBERS_MAX = 10_000
 
 /** @throws StartError if there is no address to announce */
 export function swimConfigOf(config: MemberlistConfig, boundPort: number): SwimConfig {

@@ -87,6 +87,7 @@ export class Memberlist implements AsyncDisposable {
   readonly #unknownKeySenders = new UnknownKeySenders()
   readonly #tickTimer: TickTimer
   #lastUpdateNumber = 0
+  #isPaused = false
   #stopped: Promise<void> | undefined
 
   constructor(config: MemberlistConfig, deps: MemberlistDeps, sockets: GossipSockets) {
@@ -99,12 +100,13 @@ export class Memberlist implements AsyncDisposable {
     const swimConfig = swimConfigOf(config, sockets.port)
     this.#tcpTimeoutMs = swimConfig.tcpTimeoutMs
     this.#streamConfig = { keyring, compress, random, clock }
-    this.#swim = new Swim(swimConfig, { random, delegate }, clock.nowMs())
+    this.#swim = new Swim(swimConfig, { random, delegate, wallMs: () => clock.wallMs() }, clock.nowMs())
     this.#streams = new StreamServer(sockets.tcp, {
       ...this.#streamConfig,
       timeoutMs: this.#tcpTimeoutMs,
       isMember: ip => this.members().some(member => member.ip === ip && isUp(member)),
-      handleMessage: (message, usesRetiredKey) => this.#handleStreamMessage(message, usesRetiredKey),
+      handleMessage: (message, usesRetiredKey, ip) =>
+        this.#handleStreamMessage(message, usesRetiredKey, ip),
       handleError: (reason, peer, thrown) => this.#handleStreamError(reason, peer, thrown),
     })
     this.#packets = new PacketSocket(sockets.udp, {
@@ -265,6 +267,14 @@ export class Memberlist implements AsyncDisposable {
     return this.#pingOverTcp(address, { type: 'ping', seqNo, node }, PING_TIMEOUT_MS)
   }
 
+  /**
+   * While paused, this node is silent, as if its process were suspended. Only `ping` still works.
+   */
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused
+    this.#tick()
+  }
+
   /** Closes everything without telling the other members. Can be called twice. */
   stop(): Promise<void> {
     this.#stopped ??= this.#stop()
@@ -290,7 +300,7 @@ export class Memberlist implements AsyncDisposable {
     if (answer.type === 'err') throw new ExchangeError(`${address}: remote error: ${answer.error}`)
     if (answer.type !== 'pushPull')
       throw new ExchangeError(`${address}: received ${answer.type}, expected pushPull`)
-    const refusal = this.#merge(answer, join)
+    const refusal = this.#merge(answer, join, peer.ip)
     if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
   }
 
@@ -298,16 +308,21 @@ export class Memberlist implements AsyncDisposable {
    * Merges a peer's member list and Serf state.
    * @returns the reason if the list was refused
    */
-  #merge(list: PushPull, join: boolean): string | undefined {
-    if (this.#stopping.signal.aborted) return 'stopped'
+  #merge(list: PushPull, join: boolean, peerIp: string): string | undefined {
+    if (this.#stopping.signal.aborted || this.#isPaused) return 'stopped'
     const { effects, refused } = this.#swim.merge(list, this.#deps.clock.nowMs())
     this.#perform(effects)
     if (refused === undefined && list.userState.length > 0)
-      this.#deps.delegate.mergeState(list.userState, join)
+      this.#deps.delegate.mergeState(list.userState, join, peerIp)
     return refused
   }
 
-  #handleStreamMessage(message: StreamMessage, usesRetiredKey: boolean): StreamResponse {
+  #handleStreamMessage(
+    message: StreamMessage,
+    usesRetiredKey: boolean,
+    peerIp: string,
+  ): StreamResponse {
+    if (this.#isPaused) return {}
     const { delegate, log } = this.#deps
     switch (message.type) {
       case 'user':
@@ -319,7 +334,7 @@ export class Memberlist implements AsyncDisposable {
         return {
           answer: this.#swim.createPushPull(message.join),
           afterAnswer: () => {
-            const refusal = this.#merge(message, message.join)
+            const refusal = this.#merge(message, message.join, peerIp)
             if (refusal !== undefined)
               log.warn({ reason: refusal }, 'refused the member list of a peer')
           },
@@ -331,10 +346,11 @@ export class Memberlist implements AsyncDisposable {
   }
 
   #tick(): void {
-    this.#perform(this.#swim.tick(this.#deps.clock.nowMs()))
+    if (!this.#isPaused) this.#perform(this.#swim.tick(this.#deps.clock.nowMs()))
   }
 
   #handlePacket(parts: Uint8Array[], from: Address, retiredKey: Uint8Array | undefined): void {
+    if (this.#isPaused) return
     this.#unknownKeySenders.remove(from.ip)
     this.#perform(this.#swim.receive(parts, from, this.#deps.clock.nowMs()), retiredKey !== undefined)
     if (retiredKey !== undefined) this.#deps.delegate.retiredKeyUsed?.(from, retiredKey)

@@ -20,7 +20,11 @@ export interface StreamServerConfig extends StreamConfig {
   readonly timeoutMs: number
   readonly isMember: (ip: string) => boolean
   /** @param usesRetiredKey true if only a retired key could decrypt the message */
-  readonly handleMessage: (message: StreamMessage, usesRetiredKey: boolean) => StreamResponse
+  readonly handleMessage: (
+    message: StreamMessage,
+    usesRetiredKey: boolean,
+    peerIp: string,
+  ) => StreamResponse
   /** @param thrown the error, if the message could not be read */
   readonly handleError: (reason: string, peer: string | undefined, thrown?: unknown) => void
 }
@@ -108,7 +112,12 @@ export class StreamServer {
    *   same key
    */
   #respond(socket: Socket, message: StreamMessage, retiredKey: Uint8Array | undefined): void {
-    const { answer, afterAnswer } = this.#config.handleMessage(message, retiredKey !== undefined)
+    const peerIp = (socket.remoteAddress ?? '').replace(/^::ffff:(?=.*\.)/, '')
+    const { answer, afterAnswer } = this.#config.handleMessage(
+      message,
+      retiredKey !== undefined,
+      peerIp,
+    )
     try {
       if (answer === undefined) socket.end()
       else socket.end(encodeStream(answer, { ...this.#config, key: retiredKey }))

@@ -44,6 +44,8 @@ export class Keyring {
   /** Adds a key at the end. A key that is already installed keeps its place. */
   install(key: Uint8Array): void {
     if (!KEY_LENGTHS.includes(key.length)) throw new KeyringError('key size must be 16, 24 or 32 bytes')
+    if (!this.has(key) && this.#keys.length >= KEYS_MAX)
+      throw new KeyringError(`the keyring is full, with ${KEYS_MAX} keys; remove one first`)
     if (!this.has(key)) this.#keys = [...this.#keys, new Uint8Array(key)]
     this.dropRetired(key)
   }
@@ -74,6 +76,8 @@ export class Keyring {
   }
 }
 
+/** Each key is tried on each packet of a stranger, and any member can install keys. */
+const KEYS_MAX = 64
 const KEY_LENGTHS = [16, 24, 32]
 /**
  * The maximum number of retired keys. It limits the work, because all of them are tried if no other key

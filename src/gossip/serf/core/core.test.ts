@@ -7,6 +7,7 @@ import { decodeSerfMessage, encodeSerfMessage, type SerfMessage } from '../messa
 import { encodeTags } from '../tags.ts'
 
 const config: SerfCoreConfig = {
+  wallMs: () => 0,
   name: 'self',
   retransmitMult: 4,
   gossipIntervalMs: 200,
@@ -86,6 +87,50 @@ test("a node that reads of a leave in a peer's list asks the member, which refut
   const again = a.mergeState(encodeSerfMessage({ type: 'pushPull', ...clocks, ...later }), false, 0)
   for (const { body } of [...effects, ...again].filter(effect => effect.kind === 'send-until-acked'))
     b.receive(body, 1)
+  for (const message of gossiped(b)) send(a, message)
+  expect(a.member('b')?.status).toBe('alive')
+})
+
+test.each([2 ** 53 - 1, 2 ** 42])(
+  'no message moves a clock to %d, above which no refutation would be accepted',
+  ltime => {
+    const c = core({}, ['a'])
+    const before = c.stats()
+    const payload = new Uint8Array(0)
+    const { effects } = core({}, ['a']).queries.send({ name: 'q', directTo: ['a'] }, 0)
+    const query = effects.flatMap(e => (e.kind === 'send-until-acked' ? decodeSerfMessage(e.body) : []))
+    const state = {
+      type: 'pushPull',
+      ltime: 1,
+      eventLTime: 1,
+      queryLTime: 1,
+      leftMembers: ['a'],
+    } as const
+    const lists = {
+      statusLTimes: new Map([['a', ltime]]),
+      events: [{ ltime, events: [{ name: 'e', payload }] }],
+    }
+    send(c, { type: 'leave', ltime, node: 'a', prune: true })
+    send(c, { type: 'userEvent', ltime, name: 'e', payload, coalesce: false })
+    for (const message of query) send(c, { ...message, ltime } as SerfMessage)
+    c.mergeState(encodeSerfMessage({ ...state, ...lists }), false, 0)
+    const poisoned = encodeSerfMessage({ ...state, ...lists, queryLTime: ltime })
+    expect(kinds(c.mergeState(poisoned, false, 0))).toEqual(['poisoned-peer'])
+    expect(query).toHaveLength(1)
+    expect(c.stats()).toEqual(before)
+    expect(c.member('a')?.status).toBe('alive')
+  },
+)
+
+test('a leave with the highest time that is accepted is refuted a millisecond later, also if its member has missed it', () => {
+  let nowMs = 0
+  const wallMs = () => nowMs
+  const [a, b] = [core({ wallMs }, ['b']), core({ wallMs, name: 'b' }, ['b'])]
+  send(a, { type: 'leave', ltime: 100 * 365 * 86_400_000, node: 'b', prune: true })
+  expect(a.member('b')?.status).toBe('leaving')
+  nowMs = 15_000
+  for (const effect of a.tick(nowMs))
+    if (effect.kind === 'send-until-acked') b.receive(effect.body, nowMs)
   for (const message of gossiped(b)) send(a, message)
   expect(a.member('b')?.status).toBe('alive')
 })

@@ -1,12 +1,17 @@
 import type { Address, Random } from '../../../base/tools/index.ts'
 import { ifValid } from '../../../base/codec/index.ts'
-import { BroadcastQueue, type Member, retransmitLimit } from '../../memberlist/index.ts'
+import {
+  BroadcastQueue,
+  type Member,
+  NAME_LENGTH_MAX,
+  retransmitLimit,
+} from '../../memberlist/index.ts'
 import { type Coordinate, decodePingPayload, encodePingPayload } from './coordinate.ts'
 import { Coordinates } from './coordinates.ts'
-import { type SerfEffect, warning } from '../effects.ts'
+import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
 import type { SerfState } from '../gossip-backend.ts'
 import { isKeyQuery } from '../keys/key-query.ts'
-import { LamportClock, type LTime, LTIME_MAX } from '../lamport.ts'
+import { LamportClock, type LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
 import { type IntentOutcome, MemberTable } from './member-table.ts'
 import { decodeSerfMessage, encodeSerfMessage, type Intent, type PushPullState } from '../messages.ts'
@@ -36,13 +41,12 @@ const REAP_INTERVAL_MS = 15_000
 const FAILED_MEMBER_PING_INTERVAL_MS = 1_000
 const QUEUE_CHECK_INTERVAL_MS = 30_000
 const QUEUE_DEPTH_WARNING = 128
-const QUEUE_DEPTH_MAX = 4096
 
 /** Serf's protocol without I/O, on top of memberlist. The driver performs the effects. */
 export class SerfCore {
   readonly #config: SerfCoreConfig
   readonly #random: Random
-  readonly clock = new LamportClock()
+  readonly clock: LamportClock
   readonly #members: MemberTable
   /** Join and leave messages to gossip. Serf calls such messages intents. */
   readonly #intents = new BroadcastQueue()
@@ -59,13 +63,14 @@ export class SerfCore {
   state: SerfState = 'alive'
 
   constructor(config: SerfCoreConfig, random: Random, nowMs: number) {
+    this.clock = new LamportClock(config.wallMs)
     this.#config = config
     this.#random = random
     this.#coordinates = new Coordinates(random)
     const onRemove = (name: string) => this.#coordinates.forget(name)
     this.#members = new MemberTable(config.name, config, onRemove)
     this.queries = new Queries(config, this.#members, random)
-    this.events = new UserEvents(config.userEventBytesMax)
+    this.events = new UserEvents(config.userEventBytesMax, config.wallMs)
     if (config.restored !== undefined) {
       this.clock.witness(config.restored.clock)
       this.events.restore(config.restored.eventClock)
@@ -212,9 +217,12 @@ export class SerfCore {
     if (state?.type !== 'pushPull')
       return [warning('ignored a malformed push/pull state', { bytes: bytes.length })]
     // The peer sends the times of its next messages. `witness` expects those of the last ones.
-    this.clock.witness(state.ltime - 1)
-    this.events.clock.witness(state.eventLTime - 1)
-    this.queries.clock.witness(state.queryLTime - 1)
+    const areWitnessed = [
+      this.clock.witness(state.ltime - 1),
+      this.events.clock.witness(state.eventLTime - 1),
+      this.queries.clock.witness(state.queryLTime - 1),
+    ]
+    if (areWitnessed.includes(false)) return [{ kind: 'poisoned-peer' }]
     const effects = this.#mergeIntents(state, nowMs)
     if (isJoin && this.ignoresOldEvents) this.events.ignoreBefore(state.eventLTime)
     return [...effects, ...this.events.merge(state.events)]
@@ -278,6 +286,8 @@ export class SerfCore {
     if (nowMs >= this.#reapAtMs) {
       this.#reapAtMs = nowMs + REAP_INTERVAL_MS
       effects.push(...this.#members.reap(nowMs))
+      // A member may never have heard that somebody has announced its leave.
+      effects.push(...this.members().flatMap(({ name }) => this.#verifyLeave(name)))
     }
     if (nowMs >= this.#reconnectAtMs) {
       this.#reconnectAtMs = nowMs + this.#config.reconnectIntervalMs
@@ -311,7 +321,7 @@ export class SerfCore {
     for (const node of leftMembers) {
       // `statusLTimes` may still have the time of the join. Only a later leave counts, so add
       // 1.
-      const ltime = Math.min((state.statusLTimes.get(node) ?? 0) + 1, LTIME_MAX)
+      const ltime = (state.statusLTimes.get(node) ?? 0) + 1
       const outcome = this.#applyIntent({ type: 'leave', ltime, node, prune: false }, nowMs)
       effects.push(...outcome.effects)
       if (outcome.isAccepted) effects.push(...this.#verifyLeave(node))
@@ -342,7 +352,9 @@ export class SerfCore {
 
   #applyIntent(message: Intent, nowMs: number): IntentOutcome {
     const { node, ltime } = message
-    this.clock.witness(ltime)
+    if (node.length > NAME_LENGTH_MAX) return { effects: [], isAccepted: false }
+    if (!this.clock.witness(ltime))
+      return { effects: tooFarAhead(message.type, ltime), isAccepted: false }
     if (message.type === 'join') return this.#members.joinIntent(node, ltime, nowMs)
     if (!this.#mustRefuteLeave(node, ltime))
       return this.#members.leaveIntent(node, ltime, message.prune, nowMs)
@@ -363,7 +375,6 @@ export class SerfCore {
     const queues = { intent: this.#intents, query: this.queries.queue, event: this.events.queue }
     return Object.entries(queues).flatMap(([name, queue]) => {
       const depth = queue.size
-      queue.prune(QUEUE_DEPTH_MAX)
       if (depth < QUEUE_DEPTH_WARNING) return []
       return [warning('many messages wait to be gossiped', { queue: name, depth })]
     })

@@ -52,6 +52,7 @@ test('a member still works within its limits after 10,000 broken messages, lists
   const corpus = vectors.filter(({ name }) => !name.startsWith('snapshot-')).map(({ bytes }) => bytes)
   const config = {
     name: 'self',
+    wallMs: () => 0,
     retransmitMult: 4,
     gossipIntervalMs: 200,
     reconnectIntervalMs: 30_000,

@@ -1,5 +1,5 @@
 import { formatAddress, type Random } from '../../../base/tools/index.ts'
-import type { Member } from '../../memberlist/index.ts'
+import { type Member, MEMBERS_MAX } from '../../memberlist/index.ts'
 import { type SerfEffect, warning } from '../effects.ts'
 import type { MemberEventKind } from '../events.ts'
 import { FlapDamper } from './flap-damper.ts'
@@ -108,16 +108,19 @@ export class MemberTable {
     return { effects, isAccepted: true }
   }
 
-  /** Removes members that failed or left long ago, and old intents. */
+  /** Removes old intents, and members that failed or left long ago or before `MEMBERS_MAX` others. */
   reap(nowMs: number): SerfEffect[] {
     this.#intents.expire(nowMs - INTENT_TIMEOUT_MS)
     const effects: SerfEffect[] = []
     const { reconnectTimeoutMs, tombstoneTimeoutMs } = this.#timing
-    const timeoutsMs = { failed: reconnectTimeoutMs, left: tombstoneTimeoutMs }
+    const newestFirst = this.all()
+      .filter(isGone)
+      .sort((a, b) => b.goneAtMs - a.goneAtMs)
+    effects.push(...newestFirst.slice(MEMBERS_MAX).map(member => this.#remove(member)))
     for (const member of this.#members.values()) {
       const { status, goneAtMs } = member
-      const isGone = status === 'failed' || status === 'left'
-      if (isGone && nowMs - goneAtMs > timeoutsMs[status]) effects.push(this.#remove(member))
+      const timeoutMs = status === 'left' ? tombstoneTimeoutMs : reconnectTimeoutMs
+      if (isGone(member) && nowMs - goneAtMs > timeoutMs) effects.push(this.#remove(member))
       // The number of flaps falls with time, but not for a held member, to show why it is
       // held.
       else if (member.flaps !== undefined && member.isHeld !== true)
@@ -134,8 +137,8 @@ export class MemberTable {
     const effects: SerfEffect[] = []
     for (const name of takeDue(this.#pruneAtMs, nowMs)) {
       const member = this.#members.get(name)
-      // A member that has refuted its leave stays. Serf would remove it.
-      if (member !== undefined && member.status !== 'alive') effects.push(this.#remove(member))
+      // Serf also removes a member that still answers. Nothing would bring that member back.
+      if (member !== undefined && isGone(member)) effects.push(this.#remove(member))
     }
     for (const name of takeDue(this.#heldUntilMs, nowMs)) {
       const member = this.#members.get(name)
@@ -240,13 +243,15 @@ export class MemberTable {
     return [...effects, memberEvent('member-update', member)]
   }
 
-  /** Applies a leave message: an alive member is now leaving, and a failed member has left. */
+  /** Applies a leave message: a member that answers is now leaving, and a failed member has left. */
   #applyLeave(member: SerfMember): SerfEffect[] {
-    if (member.status === 'alive')
-      return [{ kind: 'member-changed', member: this.#update(member, { status: 'leaving' }) }]
+    const wasHeld = this.#heldUntilMs.delete(member.name)
+    if (member.status === 'alive' || wasHeld) {
+      const changes = { status: 'leaving', ...(wasHeld && { isHeld: false, goneAtMs: 0 }) } as const
+      return [{ kind: 'member-changed', member: this.#update(member, changes) }]
+    }
     if (member.status !== 'failed') return []
-    const isHeld = this.#heldUntilMs.delete(member.name) ? false : member.isHeld
-    return [memberEvent('member-leave', this.#update(member, { status: 'left', isHeld }))]
+    return [memberEvent('member-leave', this.#update(member, { status: 'left' }))]
   }
 
   #prune(name: string, nowMs: number): SerfEffect[] {
@@ -277,6 +282,11 @@ export class MemberTable {
     if (member.status === 'failed') this.#failed.set(member.name, member)
     else this.#failed.delete(member.name)
   }
+}
+
+/** True if memberlist has lost the member. */
+function isGone({ status, isHeld }: SerfMember): boolean {
+  return status === 'left' || (status === 'failed' && isHeld !== true)
 }
 
 function takeDue(times: Map<string, number>, nowMs: number): string[] {

@@ -18,6 +18,7 @@ import { encodeTags } from '../tags.ts'
 
 const NONE = new Uint8Array(0)
 const config: SerfCoreConfig = {
+  wallMs: () => 0,
   name: 'self',
   retransmitMult: 4,
   gossipIntervalMs: 200,

@@ -1,6 +1,6 @@
 import { type Address, formatAddress, ipFromBytes, type Random } from '../../../base/tools/index.ts'
 import { BroadcastQueue, sameBytes } from '../../memberlist/index.ts'
-import { type ReceivedQuery, type SerfEffect, warning } from '../effects.ts'
+import { type ReceivedQuery, type SerfEffect, tooFarAhead, warning } from '../effects.ts'
 import type { QueryParams } from '../gossip-backend.ts'
 import { MessageTooLargeError, ResponseRefusedError, SerfStateError } from '../errors.ts'
 import { encodeFilters, filtersMatch } from './query-filters.ts'
@@ -24,6 +24,8 @@ export interface QueriesConfig {
   readonly gossipIntervalMs: number
   readonly queryBytesMax: number
   readonly queryResponseBytesMax: number
+  /** Returns the wall clock, which limits the Lamport times. */
+  readonly wallMs: () => number
 }
 
 /**
@@ -36,6 +38,8 @@ const QUERY_TIMEOUT_MULT = 16
  * nodes is dead, for example because its container was replaced.
  */
 const VOTE_DELAY_SHARE = 0.8
+/** A vote waits at most this long, whatever timeout its query has. */
+const VOTE_DELAY_MS_MAX = 60_000
 /** Maximum number of votes that wait to be sent. Further requests are ignored. */
 const PLANNED_VOTES_MAX = 64
 /** Minimum timeout of a query for votes. The voters need time to notice a dead node. */
@@ -66,7 +70,7 @@ interface PlannedVote {
 
 /** Handles queries as Serf 0.10 does. Queries are gossiped, answers are not. */
 export class Queries {
-  readonly clock = new LamportClock()
+  readonly clock: LamportClock
   readonly queue = new BroadcastQueue()
   readonly #config: QueriesConfig
   readonly #members: MemberTable
@@ -81,6 +85,7 @@ export class Queries {
   #plannedVotes: PlannedVote[] = []
 
   constructor(config: QueriesConfig, members: MemberTable, random: Random) {
+    this.clock = new LamportClock(config.wallMs)
     this.#config = config
     this.#members = members
     this.#random = random
@@ -88,8 +93,7 @@ export class Queries {
 
   /** Restores the clock from a snapshot. Queries up to this time are not delivered again. */
   restore(ltime: LTime): void {
-    this.clock.witness(ltime)
-    this.#ltimeMin = ltime + 1
+    if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
 
   /**
@@ -106,6 +110,7 @@ export class Queries {
     const bytes = encodeSerfMessage(message)
     const limit = this.#config.queryBytesMax
     if (bytes.length > limit) throw new MessageTooLargeError(`query exceeds limit of ${limit} bytes`)
+    this.clock.increment()
     const { ltime, id } = message
     const deadlineMs = nowMs + timeoutMs
     const answersMax = this.#countReachable() + 16 // some members may have just joined
@@ -160,7 +165,7 @@ export class Queries {
   /** Gossips a query, and delivers it if its filters match this node. */
   receive(message: QueryMessage, body: Uint8Array, nowMs: number): SerfEffect[] {
     const { ltime, name } = message
-    this.clock.witness(ltime)
+    if (!this.clock.witness(ltime)) return tooFarAhead(message.type, ltime)
     if (ltime < this.#ltimeMin) return []
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a query that is too old', { name, ltime })]
@@ -260,7 +265,7 @@ export class Queries {
     if (name === this.#config.name) return [] // a candidate does not vote
     if (this.#plannedVotes.length >= PLANNED_VOTES_MAX)
       return [warning('too many votes at once: ignored one', { name })]
-    const dueMs = nowMs + (query.deadlineMs - nowMs) * VOTE_DELAY_SHARE
+    const dueMs = nowMs + Math.min((query.deadlineMs - nowMs) * VOTE_DELAY_SHARE, VOTE_DELAY_MS_MAX)
     this.#plannedVotes.push({ query, name, dueMs })
     return []
   }

@@ -1,5 +1,5 @@
 import { BroadcastQueue } from '../../memberlist/index.ts'
-import { type SerfEffect, warning } from '../effects.ts'
+import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
 import { MessageTooLargeError } from '../errors.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import { encodeSerfMessage, type RecentEvents, type UserEventMessage } from '../messages.ts'
@@ -7,7 +7,7 @@ import { LTIMES_REMEMBERED, SeenEvents, USER_EVENT_BYTES_MAX } from './seen.ts'
 
 /** Sends and receives user events, as Serf 0.10 does. Each node delivers an event once. */
 export class UserEvents {
-  readonly clock = new LamportClock()
+  readonly clock: LamportClock
   readonly queue = new BroadcastQueue()
   readonly #bytesMax: number
   readonly #seen = new SeenEvents()
@@ -18,14 +18,14 @@ export class UserEvents {
    * @param bytesMax the size limit for the events that this node sends. It is checked before and after
    *   encoding
    */
-  constructor(bytesMax: number) {
+  constructor(bytesMax: number, wallMs: () => number) {
+    this.clock = new LamportClock(wallMs)
     this.#bytesMax = bytesMax
   }
 
   /** Restores the clock from a snapshot. Events up to this time are not delivered again. */
   restore(ltime: LTime): void {
-    this.clock.witness(ltime)
-    this.#ltimeMin = ltime + 1
+    if (this.clock.witness(ltime)) this.#ltimeMin = ltime + 1
   }
 
   ignoreBefore(ltime: LTime): void {
@@ -49,7 +49,7 @@ export class UserEvents {
   /** Gossips and delivers an event if it is new and not too large. */
   receive(message: UserEventMessage, body: Uint8Array): SerfEffect[] {
     const { ltime, name, coalesce } = message
-    this.clock.witness(ltime)
+    if (!this.clock.witness(ltime)) return tooFarAhead(message.type, ltime)
     if (ltime < this.#ltimeMin) return []
     if (ltime < this.clock.time() - LTIMES_REMEMBERED)
       return [warning('ignored a user event that is too old', { name, ltime })]

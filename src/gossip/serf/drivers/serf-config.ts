@@ -45,6 +45,8 @@ export interface SerfConfig extends Partial<typeof SERF_DEFAULTS> {
   readonly compress?: boolean | undefined
   /** Serf's snapshot file. It keeps the peers and the Lamport times for a restart. */
   readonly snapshotPath?: string | undefined
+  /** True discards the snapshot's clocks and members. This start still tries to join these members. */
+  readonly resetsSnapshot?: boolean
 }
 
 export type CompleteSerfConfig = SerfConfig & typeof SERF_DEFAULTS

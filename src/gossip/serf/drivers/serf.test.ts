@@ -1,16 +1,21 @@
 import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join as joinPath } from 'node:path'
 import { createServer, type Socket } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { until } from '../../../../lab/harness/wait.ts'
 import { seededRandom, silentLog, systemClock } from '../../../base/tools/index.ts'
+import { Snapshot } from '../snapshot/snapshot.ts'
 import type { Serf } from './serf.ts'
+import type { SerfConfig } from './serf-config.ts'
 import { startSerf } from './start-serf.ts'
 
 const deps = { clock: systemClock, random: seededRandom(7), log: silentLog }
 
-async function started(name: string): Promise<Serf> {
+async function started(name: string, more: Partial<SerfConfig> = {}): Promise<Serf> {
   const bind = { ip: '127.0.0.1', port: 0 }
-  const serf = await startSerf({ name, bind, profile: 'lan', tags: {} }, deps)
+  const serf = await startSerf({ name, bind, profile: 'lan', tags: {}, ...more }, deps)
   onTestFinished(() => serf.stop())
   return serf
 }
@@ -50,7 +55,7 @@ test('an address that does not answer does not delay the join of another address
 test('a node that no longer gossips accepts new tags without an error', async () => {
   const self = await started('self')
   await self.stop()
-  await self.setTags({ role: 'web' }) // a lost name stops gossip, but not the node's services
+  await self.setTags({ role: 'web' })
 })
 
 test('a join that wants old user events also runs while other joins that ignore them keep arriving', async () => {
@@ -98,4 +103,39 @@ test('two nodes have the same name only if both answer, and not if a node has mo
     return names.has('twin')
   })
   expect([...names]).toEqual(['twin'])
+})
+
+test('a node that has lost its name comes back when the winner is gone', { tags: 'long' }, async () => {
+  const voter = await started('voter')
+  const [winner, loser] = [await started('twin'), await started('twin')]
+  for (const twin of [winner, loser]) await twin.join([`127.0.0.1:${voter.boundPort}`])
+  await until(() => loser.state() === 'shutdown')
+  await loser.setTags({ role: 'late' })
+  await winner.stop()
+  const twin = () => voter.members().find(({ name }) => name === 'twin')
+  await until(() => twin()?.port === loser.boundPort && twin()?.tags['role'] === 'late')
+  expect([twin()?.status, loser.alerts()]).toEqual(['alive', []])
+})
+
+test('a node repairs a snapshot with a forged clock, and resets all of it after a new key', async () => {
+  const directory = mkdtempSync(joinPath(tmpdir(), 'snapshot-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  const snapshotPath = joinPath(directory, 'serf.snapshot')
+  const peer = await started('peer')
+  const nodes = `alive: peer 127.0.0.1:${peer.boundPort}\nalive: thief 127.0.0.1:1\n`
+  writeFileSync(snapshotPath, `${nodes}event-clock: 70\nquery-clock: ${2 ** 53 - 1}\n`)
+  const reset = joinPath(directory, 'reset')
+  writeFileSync(reset, readFileSync(snapshotPath))
+  const replayed = (path: string) => {
+    const snapshot = new Snapshot(false)
+    snapshot.replay(readFileSync(path, 'utf8'))
+    return { ...snapshot.clocks, nodes: [...snapshot.nodes.keys()].sort() }
+  }
+
+  const renewed = await started('renewed', { snapshotPath: reset, resetsSnapshot: true })
+  await until(() => renewed.members().length === 2)
+  await renewed.stop()
+  expect(replayed(reset)).toMatchObject({ eventClock: 0, queryClock: 0, nodes: ['peer', 'renewed'] })
+  await (await started('repaired', { snapshotPath })).stop()
+  expect(replayed(snapshotPath)).toMatchObject({ eventClock: 70, queryClock: 0 })
 })

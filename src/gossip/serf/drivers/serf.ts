@@ -6,6 +6,7 @@ import {
   formatAddress,
   Listeners,
   messageOf,
+  poll,
   sleep,
   TickTimer,
   withTimeout,
@@ -46,6 +47,12 @@ const UNTRUSTED_SHOWN_MAX = 3
 /** `alerts` lists a name conflict for this long after memberlist last reported it. */
 const CONFLICT_SHOWN_MS = 10 * 60_000
 const CONFLICTS_MAX = 32
+const KEY_QUERIES_MAX = 64
+/**
+ * A node that has lost its name pings the winner. It takes the name back after this many unanswered pings
+ * in a row, so not while the winner's agent only restarts.
+ */
+const RIVAL_PINGS = { pauseMs: 5_000, unansweredMax: 4 }
 
 /** A running agent. `startSerf` creates it. */
 export class Serf implements GossipBackend {
@@ -69,6 +76,10 @@ export class Serf implements GossipBackend {
    * the keyring file.
    */
   #lastKeyAnswer: Promise<void> = Promise.resolve()
+  #waitingKeyQueries = 0
+  /** Calls the listeners of `onChange` at the end of their pause. */
+  readonly #changeTimer: TickTimer
+  #changePauseEndMs = Number.NEGATIVE_INFINITY
   readonly #stopping = new AbortController()
   #memberlist: Memberlist | undefined
   #tags: Tags
@@ -83,6 +94,10 @@ export class Serf implements GossipBackend {
   readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
   /** The names with a possible conflict, while `#confirmConflict` pings both addresses. */
   readonly #unconfirmedConflicts = new Set<string>()
+  /** The other node with this node's name, during the last vote. */
+  #rival: Address | undefined
+  /** The last time of each IP address whose push/pull had a Lamport clock that no ring reaches. */
+  readonly #poisonedAtMs = new Map<string, number>()
 
   /**
    * @param retiredKeys the removed keys that can still decrypt. Undefined if gossip is not encrypted,
@@ -108,9 +123,12 @@ export class Serf implements GossipBackend {
     }
     this.#keyRepair = new KeyRepair(thisNode, deps)
     this.#tags = config.tags
-    this.#tickTimer = new TickTimer(deps.clock, () => this.#perform(core.tick(this.#nowMs())))
+    this.#tickTimer = new TickTimer(deps.clock, () => {
+      if (core.state !== 'shutdown') this.#perform(core.tick(this.#nowMs()))
+    })
     this.#events = new Listeners('events', deps.log)
     this.#changes = new Listeners('changes', deps.log)
+    this.#changeTimer = new TickTimer(deps.clock, () => this.#reportChange())
   }
 
   /** @internal */
@@ -123,7 +141,16 @@ export class Serf implements GossipBackend {
       localState: () => core.localState(),
       userMessage: (body, hasRetiredKey) =>
         this.#perform(core.receive(body, this.#nowMs(), hasRetiredKey)),
-      mergeState: (state, isJoin) => this.#perform(core.mergeState(state, isJoin, this.#nowMs())),
+      mergeState: (state, isJoin, peerIp) => {
+        const effects = core.mergeState(state, isJoin, this.#nowMs())
+        this.#poisonedAtMs.delete(peerIp)
+        if (effects[0]?.kind !== 'poisoned-peer') this.#perform(effects)
+        else if (
+          this.members().some(({ ip }) => ip === peerIp) &&
+          this.#poisonedAtMs.size < CONFLICTS_MAX
+        )
+          this.#poisonedAtMs.set(peerIp, this.#nowMs())
+      },
       changed: (change, member) => this.#perform(core.memberChanged(change, member, this.#nowMs())),
       conflict: (member, rival) => {
         void this.#confirmConflict(member.name, member, rival)
@@ -193,6 +220,12 @@ export class Serf implements GossipBackend {
     const hasLostName = this.state() === 'shutdown' && this.#stopped === undefined
     if (hasLostName) alerts.push({ code: 'name-clash', name, rival: this.#conflicts.get(name)?.rival })
     if (this.state() === 'alive') alerts.push(...this.#nameConflicts())
+    for (const [ip, atMs] of this.#poisonedAtMs) {
+      const member = this.members().find(other => other.ip === ip && other.status === 'alive')
+      if (member === undefined || this.#nowMs() - atMs >= CONFLICT_SHOWN_MS)
+        this.#poisonedAtMs.delete(ip)
+      else alerts.push({ code: 'clock-poisoned', member: member.name })
+    }
     const senders = this.memberlist.unknownKeySenders()
     for (const { ip, member, isUntrusted } of senders)
       if (!isUntrusted) alerts.push({ code: 'key-mismatch', ip, member })
@@ -329,22 +362,15 @@ export class Serf implements GossipBackend {
   }
 
   async #stop(): Promise<void> {
-    await this.#stopGossip()
-    await this.#snapshotFile?.close()
-  }
-
-  /**
-   * Stops gossip, but leaves the snapshot file open. It runs for `stop`, and after this node has lost
-   * the vote on its name.
-   */
-  async #stopGossip(): Promise<void> {
     this.#core.state = 'shutdown'
     this.#stopping.abort()
     this.#keyRepair.close()
     this.#retiredKeys?.close()
     this.#tickTimer.stop()
+    this.#changeTimer.stop()
     for (const answers of this.#answerFeeds.values()) answers.end()
     await this.#memberlist?.stop()
+    await this.#snapshotFile?.close()
   }
 
   async #join(addresses: readonly string[], options: JoinOptions): Promise<JoinResult> {
@@ -403,14 +429,18 @@ export class Serf implements GossipBackend {
       case 'save-query-time':
         return this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordQueryClock(effect.ltime))
       case 'key-query':
-        this.#lastKeyAnswer = this.#lastKeyAnswer.then(() => this.#answerKeyQuery(effect.query))
+        if (this.#waitingKeyQueries >= KEY_QUERIES_MAX) return
+        this.#waitingKeyQueries++
+        this.#lastKeyAnswer = this.#lastKeyAnswer
+          .then(() => this.#answerKeyQuery(effect.query))
+          .then(() => void this.#waitingKeyQueries--)
         return
       case 'send':
         return this.#memberlist?.sendUser(effect.to, effect.body, effect.node)
       case 'send-until-acked':
         return this.memberlist.sendUserUntilAcked(effect.nodes, effect.body)
       case 'member-changed':
-        return this.#changes.notify()
+        return this.#reportChange()
       case 'ping-rival':
         return void this.#pingRival(effect.rival)
       case 'join-failed-member':
@@ -421,6 +451,8 @@ export class Serf implements GossipBackend {
         return this.#answerFeeds.get(effect.ltime)?.push(effect.answer)
       case 'query-end':
         return this.#answerFeeds.get(effect.ltime)?.end()
+      case 'poisoned-peer':
+        return // only `mergeState` knows the peer
       case 'warning':
         return this.#deps.log.warn(effect.fields, effect.sentence)
     }
@@ -428,21 +460,57 @@ export class Serf implements GossipBackend {
 
   #deliver(event: SerfEvent): void {
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordEvent(event))
-    if (event.kind === 'conflict-lost') this.#stopAfterConflict(event)
+    if (event.kind === 'conflict-lost') void this.#waitForName(event)
     this.#events.notify(event)
-    if (isMemberEvent(event)) this.#changes.notify()
+    if (isMemberEvent(event)) this.#reportChange()
+  }
+
+  /**
+   * Calls the listeners of `onChange`. They then get a pause that is as long as their work was, and
+   * changes in the pause make one call. So no flood of changes takes more than half of the agent's time.
+   */
+  #reportChange(): void {
+    const startMs = this.#nowMs()
+    if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
+    this.#changes.notify()
+    const tookMs = this.#nowMs() - startMs
+    this.#changePauseEndMs = startMs + 2 * tookMs
   }
 
   async #pingRival(rival: Address): Promise<void> {
+    this.#rival = rival
     if ((await this.memberlist.ping(this.#config.name, rival)) === 'answered')
       this.#core.queries.setRivalAlive()
   }
 
-  #stopAfterConflict({ name, responses, matching }: ConflictLostEvent): void {
+  /**
+   * Stays silent while the winner of the vote answers. Serf shuts down for good instead, but then
+   * whoever forges votes takes a host out until somebody restarts it.
+   */
+  async #waitForName({ name, responses, matching }: ConflictLostEvent): Promise<void> {
+    const { clock, log } = this.#deps
+    const rival = this.#rival
+    if (this.state() !== 'alive' || rival === undefined) return
     const sentence =
       'another node keeps our name; this node stops gossiping, but its services keep running'
-    this.#deps.log.error({ member: name, responses, matching }, sentence)
-    void this.#logErrors('could not stop gossip', () => this.#stopGossip())
+    log.error({ member: name, responses, matching }, sentence)
+    this.#core.state = 'shutdown'
+    this.memberlist.setPaused(true)
+    for (const answers of this.#answerFeeds.values()) answers.end()
+    let unanswered = 0
+    const isRivalGone = async () => {
+      unanswered = (await this.memberlist.ping(name, rival)) === 'answered' ? 0 : unanswered + 1
+      return unanswered >= RIVAL_PINGS.unansweredMax
+    }
+    const { signal } = this.#stopping
+    await poll(isRivalGone, { pauseMs: RIVAL_PINGS.pauseMs, clock, signal })
+    if (signal.aborted) return
+    log.warn({ member: name }, 'the other node with our name is gone; this node gossips again')
+    this.#conflicts.delete(name)
+    this.#core.state = 'alive'
+    this.memberlist.setPaused(false)
+    this.#perform(this.#core.broadcastJoin(this.#nowMs()))
+    await this.#logErrors('could not announce the tags in time', () => this.setTags(this.#tags))
   }
 
   #createQueryEvent(query: ReceivedQuery): QueryEvent {

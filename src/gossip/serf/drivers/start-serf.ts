@@ -1,4 +1,4 @@
-import { type Deps, Scope } from '../../../base/tools/index.ts'
+import { type Deps, isPlausibleTime, Scope } from '../../../base/tools/index.ts'
 import { PROFILES, startMemberlist } from '../../memberlist/index.ts'
 import { SerfCore } from '../core/core.ts'
 import { Snapshot } from '../snapshot/snapshot.ts'
@@ -25,10 +25,16 @@ export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortS
   scope.defer(async () => snapshotFile?.close())
   const otherNodes = [...snapshot.nodes].filter(([node]) => node !== name)
   const peers = otherNodes.map(([node, address]) => `${node}/${address}`)
+  const wallMs = () => deps.clock.wallMs()
+  const reset = config.resetsSnapshot
+    ? snapshot.recordReset()
+    : snapshot.recordClockReset(ltime => !isPlausibleTime(ltime, wallMs()))
+  snapshotFile?.append(reset)
+  if (reset !== '') await snapshotFile?.flush(true)
   const { retransmitMult, gossipIntervalMs } = PROFILES[profile]
   const pruneDelayMs = config.broadcastTimeoutMs + config.leavePropagateDelayMs
   const core = new SerfCore(
-    { ...config, retransmitMult, gossipIntervalMs, pruneDelayMs, restored: snapshot.clocks },
+    { ...config, retransmitMult, gossipIntervalMs, pruneDelayMs, wallMs, restored: snapshot.clocks },
     deps.random,
     deps.clock.nowMs(),
   )

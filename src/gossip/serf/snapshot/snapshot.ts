@@ -105,6 +105,19 @@ export class Snapshot {
     return 'leave\n'
   }
 
+  /** Sets each clock to 0 for which `isWrong` is true. */
+  recordClockReset(isWrong: (ltime: LTime) => boolean): string {
+    const names = (Object.keys(this.#clocks) as ClockName[]).filter(name => isWrong(this.#clocks[name]))
+    for (const name of names) this.#clocks[name] = 0
+    return names.map(name => `${name}: 0\n`).join('')
+  }
+
+  /** Forgets all members and clocks. */
+  recordReset(): string {
+    const nodes = [...this.#nodes.keys()].map(name => this.#removeNode(name))
+    return nodes.join('') + this.recordClockReset(() => true)
+  }
+
   /** Returns the shortest file with the same content. */
   compacted(): string {
     const alive = [...this.#nodes].map(([name, address]) => `alive: ${name} ${address}\n`)
