@@ -35,6 +35,7 @@ import {
   findContainers,
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
+import { expelAbsentMembers } from './components/new-key.ts'
 import { callOrchestrators } from './components/orchestrators.ts'
 import { keepOverrides, showReplicas } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
@@ -130,6 +131,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // Work in the background.
   await shipping.start(node, agent, balancing)
   joinRing(node, agent, balancing)
+  expelAbsentMembers(node, balancing, docker)
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
   renewCertificates(node, balancer, configuring)

@@ -27,7 +27,6 @@ export class StateNode {
   clockOffsetMs = 0
   /** Nodes reach each other only if they are on the same side. */
   side = 0
-  keys: readonly Uint8Array[] = [new Uint8Array(32)]
   tags: Record<string, string> = {}
   disk: SavedState | undefined
   /** Undefined while the node is down. */
@@ -99,11 +98,7 @@ export class StateRing {
       this.tagChanges++
       this.#gossip(node)
     }
-    const keyring = {
-      get keys() {
-        return node.keys
-      },
-    }
+    const keyring = { keys: [new Uint8Array(32)] }
     const peers = { askEach: askEach as PeerRequests['askEach'], canAsk: () => true }
     const deps = { clock, random: this.#random, log: silentLog, serf, peers, keyring }
     node.tags = {}

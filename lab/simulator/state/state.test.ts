@@ -51,22 +51,6 @@ test('a member that announces a digest without new entries is asked more and mor
   expect(ring.requests).toBeLessThan(20)
 })
 
-test('the state survives a rotation of the ring key, but not a new key', async () => {
-  const { ring, a, b } = await startPair()
-  ring.crash(b)
-  const valuesAfterReboot = async (keyByte: number) => {
-    ring.crash(a)
-    a.keys = [new Uint8Array(32).fill(keyByte)]
-    await ring.boot(a)
-    return a.values()
-  }
-  a.keys = [new Uint8Array(32).fill(1)]
-  await ring.run(2_000)
-  expect(await valuesAfterReboot(1)).toEqual({ web: 8 })
-  expect(await valuesAfterReboot(2)).toEqual({})
-  expect(await valuesAfterReboot(1)).toEqual({})
-})
-
 test('a table shows no value that does not fit its schema, and says who has written the others', async () => {
   const { ring, a, b } = await startPair()
   const changes: unknown[] = []

@@ -20,7 +20,7 @@ import type {
   ServerStatus,
 } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import { toNamedServer } from '../../balancer/pool/index.ts'
+import { memberOf, toNamedServer } from '../../balancer/pool/index.ts'
 import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
@@ -75,6 +75,8 @@ export class Balancing implements BalancerForDrains {
   readonly #config: AgentConfig
   readonly #routes: LabelRoutes<CompleteBalancerSettings>
   #invalidTagCount = 0
+  /** The members whose servers leave, unless the member is in the ring. */
+  #expelled: readonly string[] = []
 
   constructor(config: AgentConfig, routes: LabelRoutes<CompleteBalancerSettings>, deps: BalancingDeps) {
     this.#config = config
@@ -97,8 +99,9 @@ export class Balancing implements BalancerForDrains {
     const { servers, ring, lists } = this.#deps.providers.list()
     const members = new Map(ring?.members)
     // A server that no member announces can stay for ever, in case the ring is split. An operator knows better.
-    for (const { server, pool, forced } of this.drains.active())
-      if (forced && pool === undefined && !members.has(server)) members.set(server, 'left')
+    const forced = this.drains.active().filter(({ pool, forced }) => forced && pool === undefined)
+    for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
+      if (!members.has(name)) members.set(name, 'left')
     this.#invalidTagCount = ring?.invalidTagCount ?? 0
     const concurrencies = concurrenciesIn(this.#deps.serf.members())
     const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
@@ -107,6 +110,14 @@ export class Balancing implements BalancerForDrains {
     this.#routes.rememberUsedPools(admitted, () =>
       this.#deps.serf.members().flatMap(({ tags }) => unreadyPoolsIn(tags)),
     )
+  }
+
+  /** Takes out the servers whose members are not in the ring now, even if they are the last ones. */
+  expelAbsentMembers(): void {
+    const present = new Set(this.#deps.serf.members().map(({ name }) => name))
+    const servers = this.balancer.status().pools.flatMap(pool => pool.servers)
+    this.#expelled = servers.map(memberOf).filter(name => !present.has(name))
+    this.updateServers()
   }
 
   /** Returns the alerts about providers, label routes, and the servers that a user's template lists. */

@@ -1,5 +1,6 @@
 import { join } from 'node:path'
 import { metricsText } from '../../cluster/api/server.ts'
+import { checkQueries } from '../../cluster/node/index.ts'
 import type { ReportedDeploys } from '../../replicas/deploy/index.ts'
 import {
   answerFacts,
@@ -32,7 +33,7 @@ interface DiagnosedParts extends BalancerParts {
   readonly deploys: ReportedDeploys
   readonly overview: Overview
   readonly shipping: Shipping
-  readonly compareSettings: Sources['compareSettings']
+  readonly compareSettings: Sources['slowChecks']
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
@@ -100,7 +101,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
-    compareSettings: parts.compareSettings,
+    slowChecks: async () => (await Promise.all([parts.compareSettings(), checkQueries(serf)])).flat(),
     fileProblem: () => configuring.fileProblem(),
     keyAlerts: () => configuring.keyAlerts(keyring?.primary),
   }

@@ -1,7 +1,13 @@
 import { isMainOfContainer } from '../../base/tools/index.ts'
 import { followAddress } from '../follow-address.ts'
 import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
-import { keyAlerts, pingBalancers, startGossipBackend, startJoining } from '../../cluster/node/index.ts'
+import {
+  KeyHistory,
+  keyAlerts,
+  pingBalancers,
+  startGossipBackend,
+  startJoining,
+} from '../../cluster/node/index.ts'
 import { NodeTags, TagsFile, untilStarted } from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
 import type { SerfEvent } from '../../gossip/serf/index.ts'
@@ -12,6 +18,7 @@ import { RecentSerfEvents, memberReport } from '../event-log/recent-events.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
+import { discardLearnedFiles } from './new-key.ts'
 import { shareState } from './state.ts'
 import { announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 
@@ -49,9 +56,12 @@ export async function startGossip(
 ): Promise<NewNode> {
   const { scope, signal, components } = host
   const firstTags = tags.all()
+  const keyHistory = new KeyHistory(host.config.state_dir)
+  const isKeyNew = await keyHistory.isNew(host.config.cluster.keys)
+  if (isKeyNew) await discardLearnedFiles(host)
   const { serf, gossip, keyring } = await startGossipBackend(
     host.config,
-    firstTags,
+    { tags: firstTags, resetsSnapshot: isKeyNew },
     host,
     scope,
     signal,
@@ -59,6 +69,7 @@ export async function startGossip(
   const joinsNow = gossip !== undefined // with `engine: serf`, this node is already in the ring
   eventLogWriter.followMembers(serf, joinsNow, scope)
   const earlyEvents = collectEarlyEvents(serf, joinsNow)
+  await keyHistory.follow(() => keyring?.keys ?? [], host, scope)
   const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
   const config = { ...host.config, node: { ...host.config.node, name: node } }
   const backend = () => components.backend()
@@ -78,6 +89,7 @@ export async function startGossip(
     serf,
     gossip,
     keyring,
+    isKeyNew,
     peers,
     tags,
     firstTags,

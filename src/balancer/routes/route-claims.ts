@@ -103,6 +103,14 @@ export class RouteClaims implements RouteSource {
     this.#save()
   }
 
+  /** Empties `formerHosts`. The next apply adds the names that are still claimed. */
+  forgetFormerHosts(): void {
+    if (this.#formerHosts.length === 0) return
+    this.#formerHosts = []
+    this.#save()
+    this.#changes.notify()
+  }
+
   rememberPools(pools: readonly string[]): void {
     if (pools.every(pool => this.#usedPools.includes(pool))) return
     this.#usedPools = [...new Set([...this.#usedPools, ...pools])]

@@ -12,6 +12,8 @@ export type RingAlert =
     }
   /** After a restart, the agent would use a different key than it uses now. */
   | { readonly code: 'next-ring-key' | 'next-balancer-key' }
+  /** No other member has acknowledged a Serf query of this node. */
+  | { readonly code: 'queries-unanswered' }
   /** Serf's RPC is on TCP, and needs no key. */
   | { readonly code: 'rpc-open'; readonly address: string }
   /** Gossip is not encrypted, and other hosts can reach it. */
@@ -48,6 +50,12 @@ export const RING_ALERTS: AlertTypes<RingAlert> = {
     level: 'error',
     sentence:
       'cluster.balancer_key has changed, but this agent still uses the old key. To restart the agent: muster handover',
+  },
+  'queries-unanswered': {
+    topic: 'host',
+    level: 'error',
+    sentence:
+      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail. Check that UDP passes between the hosts: muster reachability',
   },
   'rpc-open': {
     topic: 'host',

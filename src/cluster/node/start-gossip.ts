@@ -46,7 +46,7 @@ class AddressGoneError extends MusterError {
  */
 export async function startGossipBackend(
   config: PlacedSettings,
-  tags: Record<string, string>,
+  { tags, resetsSnapshot }: { readonly tags: Record<string, string>; readonly resetsSnapshot: boolean },
   deps: Deps,
   scope: Scope,
   signal: AbortSignal,
@@ -59,7 +59,7 @@ export async function startGossipBackend(
   // With `engine: serf`, `rpc` is never false, but the compiler does not know that.
   if (engine === 'muster' || rpc === false) {
     for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
-    const serfConfig = serfConfigOf(config, tags)
+    const serfConfig = { ...serfConfigOf(config, tags), resetsSnapshot }
     const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
       const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
       throw isGone ? new AddressGoneError(config, failure) : failure

@@ -6,23 +6,10 @@
  * when they are full. docs/decisions/0047 has the reasons.
  */
 import { createHash } from 'node:crypto'
+import { isPlausibleTime } from '../../base/tools/index.ts'
 import { RefusedError, STATE_LIMITS, type StateEntry } from '../api/index.ts'
 
-/**
- * How far an entry's timestamp may be ahead of this host's clock: 100 years. The limit is so wide
- * because a host without a clock battery boots in 1970.
- */
-const AHEAD_MS_MAX = 100 * 365 * 86_400_000
 const DIGEST_CHARACTERS = 8
-
-/**
- * False for a time that is more than 100 years ahead of this host's clock. This is the only check for
- * wrong clocks. The limit moves forward with the clock, so any accepted entry can later be overwritten
- * with a higher timestamp.
- */
-export function isPlausibleTime(timeMs: number, wallMs: number): boolean {
-  return timeMs <= wallMs + AHEAD_MS_MAX
-}
 
 /** A change of one key: it has a newer entry, or its entry was dropped because the map is at a limit. */
 export interface EntryChange {

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import * as z from 'zod'
 import {
   type AnswerOf,
@@ -16,7 +15,6 @@ import {
   type Random,
   type Scope,
   type StateFile,
-  type Timer,
 } from '../../base/tools/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { PeerRequests } from '../peers/index.ts'
@@ -27,12 +25,8 @@ import { Table } from './table.ts'
 
 const SYNC = 'POST /v1/state'
 const ASKING = { timeoutMs: 2_000, purpose: 'state' } as const
-/** How often the agent checks whether the ring keys have changed. The keyring has no event for that. */
-const KEY_CHECK_MS = 1_000
 
 export const SavedState = z.object({
-  /** Hashes of the ring keys that were installed when the file was written. */
-  keyIds: z.array(z.string()),
   entries: z.array(StateEntrySchema),
 })
 export type SavedState = z.output<typeof SavedState>
@@ -60,15 +54,12 @@ export class SharedState {
   readonly #changes: Listeners<readonly EntryChange[]>
   /** The entries of `#map`. Each change replaces this array, so a `Table` detects changes with `===`. */
   #entries: readonly StateEntry[]
-  #savedKeyIds: readonly string[]
-  #keyTimer: Timer | undefined
   #isStopped = false
 
   private constructor(saved: SavedState | undefined, deps: StateDeps) {
     this.#deps = deps
     this.#map = new ReplicatedMap(saved?.entries)
     this.#entries = this.#map.entries()
-    this.#savedKeyIds = saved?.keyIds ?? []
     this.#changes = new Listeners('shared state', deps.log)
     this.#antiEntropy = new AntiEntropy({
       ...deps,
@@ -85,7 +76,6 @@ export class SharedState {
     if (!deps.peers.canAsk(SYNC)) return state
     scope.defer(deps.serf.onChange(() => state.#antiEntropy.pass()))
     state.#antiEntropy.pass()
-    state.#followKeys()
     return state
   }
 
@@ -182,11 +172,9 @@ export class SharedState {
 
   /** Writes the entries to disk. Never rejects: a full disk must not keep an operator from draining a server. */
   async #save(): Promise<void> {
-    const { file, keyring, log } = this.#deps
-    const keyIds = keyIdsOf(keyring)
-    this.#savedKeyIds = keyIds
+    const { file, log } = this.#deps
     try {
-      await file.write({ keyIds, entries: [...this.#entries] })
+      await file.write({ entries: [...this.#entries] })
     } catch (failure) {
       log.warn(
         { reason: messageOf(failure) },
@@ -195,50 +183,19 @@ export class SharedState {
     }
   }
 
-  #followKeys(): void {
-    this.#saveIfKeysChanged()
-    this.#keyTimer = this.#deps.clock.after(KEY_CHECK_MS, () => this.#followKeys())
-  }
-
-  #saveIfKeysChanged(): void {
-    if (this.#entries.length === 0) return
-    if (keyIdsOf(this.#deps.keyring).join() !== this.#savedKeyIds.join()) void this.#save()
-  }
-
   async #stop(): Promise<void> {
     this.#isStopped = true
     this.#antiEntropy.stop()
-    this.#keyTimer?.cancel()
-    this.#saveIfKeysChanged()
     await this.#deps.file.whenWritten()
   }
 }
 
-/**
- * Reads the saved entries. Discards them if all ring keys have been replaced since they were saved. An
- * old key may have been stolen, and the thief may have written entries.
- */
-async function readSaved({ file, keyring, log }: StateDeps): Promise<SavedState | undefined> {
-  const saved = await file.read().catch((failure: unknown) => {
+async function readSaved({ file, log }: StateDeps): Promise<SavedState | undefined> {
+  return await file.read().catch((failure: unknown) => {
     log.warn(
       { reason: messageOf(failure) },
       'cannot read the shared state; asking other members for it',
     )
     return undefined
   })
-  // Without a key, only this host's operator could write.
-  if (saved === undefined || saved.keyIds.length === 0) return saved
-  if (keyIdsOf(keyring).some(id => saved.keyIds.includes(id))) return saved
-  log.warn(
-    { entries: saved.entries.length },
-    'the ring key is new, so the drains, the numbers of muster scale and the deploy numbers on disk are discarded',
-  )
-  await file.write({ keyIds: keyIdsOf(keyring), entries: [] }).catch(() => undefined) // the next start discards it again
-  return undefined
-}
-
-function keyIdsOf(keyring: RingKeys | undefined): string[] {
-  const idOf = (key: Uint8Array) =>
-    createHash('sha256').update('muster state').update(key).digest('hex').slice(0, 16)
-  return (keyring?.keys ?? []).map(idOf)
 }

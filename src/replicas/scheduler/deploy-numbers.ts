@@ -4,8 +4,8 @@
  * version.
  */
 import * as z from 'zod'
-import type { Clock } from '../../base/tools/index.ts'
-import { isPlausibleTime, type SharedState, type Table } from '../../cluster/state/index.ts'
+import { type Clock, isPlausibleTime } from '../../base/tools/index.ts'
+import type { SharedState, Table } from '../../cluster/state/index.ts'
 import type { OwnService } from '../placement/index.ts'
 import type { SavedService } from './saved.ts'
 

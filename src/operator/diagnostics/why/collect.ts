@@ -78,7 +78,7 @@ export async function collectFacts(
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
       : { subject: nameInEventLog(searchTerm, own.servers) }
-  const [others, drains, records, balancerFacts, scaled, addresses, differences] = await Promise.all([
+  const [others, drains, records, balancerFacts, scaled, addresses, checked] = await Promise.all([
     isQuick
       ? { answers: [...sources.others.lastAnswers()], silent: [] }
       : askOthers(sources, members, own, sharedName),
@@ -87,7 +87,7 @@ export async function collectFacts(
     readBalancerFacts(sources, isQuick),
     isQuick ? known : sources.overview.ask(searchTerm),
     readAddresses(sources, searchTerm),
-    isQuick || searchTerm !== undefined ? [] : sources.compareSettings(),
+    isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
   const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
   const all = [own, ...others.answers.map(([name, answer]) => factsFrom(name, answer))]
@@ -115,7 +115,7 @@ export async function collectFacts(
       ...serf.alerts(),
       ...sources.raised(),
       ...(isQuick ? [] : sources.keyAlerts()),
-      ...differences,
+      ...checked,
     ],
     reported: [
       ...last.flatMap(([node, { alerts }]) => alerts.map(alert => ({ ...alert, node }))),

@@ -72,8 +72,8 @@ export interface Sources {
   readonly balancer: BalancerSource | undefined
   /** Returns the error in the configuration files that prevents applying them, if any. */
   readonly fileProblem: () => Promise<BalancerProblem | undefined>
-  /** Asks the other balancers, and warns of those with other settings. Never throws. */
-  readonly compareSettings: () => Promise<RaisedAlert[]>
+  /** Runs the checks that must ask other members: the balancers' settings, and a Serf query. Never throws. */
+  readonly slowChecks: () => Promise<RaisedAlert[]>
   /**
    * Reads the configuration files, and warns if their keys differ from the keys that this agent uses.
    */

@@ -97,7 +97,7 @@ function sources(...others: SerfMember[]): Sources {
     certificates: () => [],
     sinks: () => [],
     keyAlerts: () => [],
-    compareSettings: async () => [],
+    slowChecks: async () => [],
     addresses: () => [],
     askForAddresses: async () => [],
     fileProblem: async () => undefined,

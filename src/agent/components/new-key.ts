@@ -1,0 +1,41 @@
+/** A new ring key is a clean start, because a thief may have had the old one (docs/keys.md). */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { poll, sleep } from '../../base/tools/index.ts'
+import type { DockerProvider } from '../../balancer/providers/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
+import type { HostContext, NodeContext } from './context.ts'
+
+/** The files in `state_dir` that hold what other members have said. Gossip resets its own snapshot. */
+const LEARNED_FILES = ['shared-state.json', 'replicas.json']
+/** The time in which the other hosts must get the new key, after the first one has. */
+const RETURN_MS = 60_000
+
+/** @throws the system's error if a file cannot be deleted */
+export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
+  for (const name of LEARNED_FILES) await rm(join(config.state_dir, name), { force: true })
+  log.warn(
+    {},
+    'the ring key is new, so drains, numbers of muster scale, deploy numbers and the clocks of gossip are discarded',
+  )
+}
+
+/**
+ * Takes out the servers and host names of members that have not come back with the new key. They cannot
+ * go at the start, because the honest hosts get the key one after the other.
+ */
+export function expelAbsentMembers(
+  { isKeyNew, serf, clock, scope }: NodeContext,
+  balancing: Balancing | undefined,
+  docker: DockerProvider,
+): void {
+  if (!isKeyNew || balancing === undefined) return
+  scope.run(async signal => {
+    // A balancer that stays alone may be the only host with a wrong key. It keeps its servers.
+    await poll(async () => serf.members().length > 1, { pauseMs: 1_000, clock, signal })
+    await sleep(clock, RETURN_MS, signal).catch(() => undefined) // the agent is stopping
+    if (signal.aborted) return
+    balancing.expelAbsentMembers()
+    docker.routes.forgetFormerHosts()
+  })
+}
