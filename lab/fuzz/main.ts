@@ -3,15 +3,19 @@ import { parseArgs } from 'node:util'
 import { inputOf, runCases } from './cases.ts'
 import { CrewMember } from './crew.ts'
 import { fuzz, type Report } from './fuzz.ts'
+import { ATTACKS } from './member/hostile-member.ts'
+import { runHostileMember } from './member/run.ts'
 import type { Target } from './target.ts'
 import { targets } from './targets.ts'
 
 // npm run fuzz                                                 ten million cases over all decoders
 // npm run fuzz -- --target rpc-server --cases 1000000 --seed 7      the seed replays the very same inputs
 // npm run fuzz -- --target rpc-server --seed 7 --case 4711          one case, and what it is
+// npm run fuzz -- --member all                                 a hostile member attacks real agents for 30 minutes
 
 const CASES = 10_000_000
 const USAGE = `usage: npm run fuzz -- [--target NAME] [--cases N] [--seed N] [--seconds N] [--case N] [--threads N]
+       npm run fuzz -- --member all|${ATTACKS.join('|')} [--seconds 1800] [--seed N]
 targets: ${targets.map(({ name }) => name).join(', ')}
          the beginning of a name is enough, and of several; without --target, all one after the other
 example: npm run fuzz -- --target serf-json --seconds 60`
@@ -27,8 +31,10 @@ const [cases, seed, threads] = [values.cases, values.seed, values.threads].map(N
 ]
 const seconds = Number(values.seconds)
 const numbers = [cases, seed, threads, Number(values.case ?? 0)]
+const attacks = ATTACKS.filter(attack => ['all', attack].includes(values.member ?? 'all'))
 if (
   wanted.length === 0 ||
+  attacks.length === 0 ||
   numbers.some(n => !Number.isSafeInteger(n) || n < 0) ||
   !(seconds > 0) ||
   threads < 1
@@ -37,6 +43,7 @@ if (
   process.exit(2)
 }
 if (values.help) console.log(USAGE)
+else if (values.member !== undefined) process.exitCode = await runMember()
 else
   process.exitCode =
     values.case === undefined ? await runAll() : await replay(wanted[0] as Target, Number(values.case))
@@ -48,6 +55,7 @@ function valuesOf(args: string[]) {
       args,
       options: {
         target: { type: 'string' },
+        member: { type: 'string' },
         cases: { type: 'string', default: String(CASES) },
         seed: { type: 'string', default: String(Date.now() % 2 ** 31) },
         seconds: { type: 'string', default: 'Infinity' },
@@ -60,6 +68,20 @@ function valuesOf(args: string[]) {
     console.error(`${failure instanceof Error ? failure.message : String(failure)}\n${USAGE}`)
     return process.exit(2)
   }
+}
+
+async function runMember(): Promise<number> {
+  const ending = new AbortController()
+  process.once('SIGINT', () => ending.abort())
+  const config = { seconds: Number.isFinite(seconds) ? seconds : 1_800, seed, attacks }
+  console.log(`a hostile member sends ${attacks.join(', ')} for ${config.seconds} s; seed ${seed}`)
+  const { faults, limits } = await runHostileMember({
+    ...config,
+    signal: ending.signal,
+    say: console.log,
+  })
+  for (const problem of [...faults, ...limits]) console.error(`FAILED: ${problem}`)
+  return faults.length + limits.length > 0 ? 1 : 0
 }
 
 /** Each target gets its share, whole states of it. */

@@ -1,0 +1,159 @@
+/** Lets a hostile member attack real agents under load, and then follows the guide for a theft in docs/keys.md. */
+import { randomBytes } from 'node:crypto'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { messageOf, poll, seededRandom } from '../../../src/base/tools/index.ts'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
+import {
+  LONG_TIMEOUT_CHECK,
+  loadOn,
+  poolOf,
+  readyIn,
+  RING_KEY,
+  Tier,
+  type TierAgent,
+} from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
+import { type Attack, HostileMember } from './hostile-member.ts'
+
+const SILENCE_MS_MAX = 1_000
+const MEMORY_GROWTH_MAX = 2
+const NAMES = ['lb', 'web-2', 'web-3']
+
+export interface AttackConfig {
+  readonly seconds: number
+  readonly seed: number
+  readonly attacks: readonly Attack[]
+  /** Ends the attack early. */
+  readonly signal: AbortSignal
+  readonly say: (line: string) => void
+}
+
+/** @returns what went wrong. `limits` are the times and sizes, which also depend on the machine */
+export async function runHostileMember(
+  config: AttackConfig,
+): Promise<{ faults: string[]; limits: string[] }> {
+  await using tier = await Tier.open()
+  const agents = [tier.balancer({}, {}, LONG_TIMEOUT_CHECK), startHost(tier, 2), startHost(tier, 3)]
+  await eventually(
+    () => readyIn(agents[0] as TierAgent),
+    ready => ready.length === 2,
+  )
+  await using load = loadOn(tier)
+  for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a ring in use has loaded
+  const watches = await attack(tier, agents, config)
+  await load.stop()
+  const limits = watches.flatMap(({ name, silenceMs, firstMib, mibMax }) => {
+    config.say(
+      `${name}: silent for at most ${silenceMs} ms; memory from ${firstMib} to at most ${mibMax} MiB`,
+    )
+    return [
+      ...(silenceMs > SILENCE_MS_MAX ? [`${name} did not answer for ${silenceMs} ms`] : []),
+      ...(mibMax >= MEMORY_GROWTH_MAX * firstMib ? [`${name} has doubled its memory`] : []),
+    ]
+  })
+  const crashed = watches.filter(({ hasEnded }) => hasEnded)
+  const faults = crashed.map(({ name, output }) => `${name} has crashed:\n${output}`)
+  if (crashed.length === 0)
+    await recover(tier, agents, config.say).catch(failure => faults.push(messageOf(failure)))
+  return { faults, limits }
+}
+
+function startHost(tier: Tier, host: number): TierAgent {
+  const name = `web-${host}`
+  const { web } = tier.services(name, host) as { web: { env: object } }
+  const services = {
+    web: { ...web, env: { ...web.env, PORT: undefined }, port: 'auto', scale: { min: 2, max: 4 } },
+  }
+  return tier.muster(name, host, { cluster: { join: [tier.gossip(1)] }, services })
+}
+
+async function attack(tier: Tier, agents: readonly TierAgent[], config: AttackConfig) {
+  const addressOf = (host: number) => ({ ip: tier.ip(host), port: tier.ports.gossip })
+  await using member = await HostileMember.start({
+    key: Buffer.from(RING_KEY, 'base64'),
+    address: addressOf(9),
+    victims: new Map(NAMES.map((name, index) => [name, addressOf(index + 1)])),
+    random: seededRandom(config.seed),
+  })
+  const watching = Promise.all(agents.map(agent => watch(agent, config)))
+  for (const kind of config.attacks) void member.attack(kind)
+  const watches = await watching
+  config.say(
+    `sent ${Object.entries(member.counts)
+      .map(([kind, count]) => `${count} ${kind}`)
+      .join(', ')}`,
+  )
+  return watches
+}
+
+/** Asks an agent again and again, and notes its slowest answer and its largest memory. */
+async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
+  let hasEnded = false
+  void agent.process.exited.then(() => (hasEnded = true))
+  const status = `/proc/${pidOf(agent)}/status`
+  const memoryMib = async () =>
+    Math.round(Number(/VmRSS:\s*(\d+)/.exec(await readFile(status, 'utf8'))?.[1] ?? 0) / 1024)
+  const firstMib = await memoryMib()
+  let [silenceMs, mibMax] = [0, firstMib]
+  const look = async () => {
+    const askedMs = performance.now()
+    await apiRequest(agent.socket, 'GET /v1/version').catch(() => undefined)
+    silenceMs = Math.max(silenceMs, Math.round(performance.now() - askedMs))
+    mibMax = Math.max(mibMax, await memoryMib().catch(() => 0))
+    return hasEnded
+  }
+  await poll(look, { pauseMs: 100, timeoutMs: seconds * 1_000, signal })
+  return {
+    name: agent.name,
+    silenceMs,
+    firstMib,
+    mibMax,
+    hasEnded,
+    output: agent.process.output.slice(-3_000),
+  }
+}
+
+/** Returns the agent's pid in this namespace. In a namespace of its own, it is the child of `nsenter`. */
+function pidOf({ process: { identity } }: TierAgent): number {
+  const isEntering = readFileSync(`/proc/${identity.pid}/comm`, 'utf8').startsWith('nsenter')
+  return isEntering
+    ? Number(readFileSync(`/proc/${identity.pid}/task/${identity.pid}/children`, 'utf8'))
+    : identity.pid
+}
+
+/** Gives all hosts a new key. Then nothing of the thief may remain, and a drain and a deploy must work. */
+async function recover(
+  tier: Tier,
+  agents: readonly TierAgent[],
+  say: (line: string) => void,
+): Promise<void> {
+  const key = randomBytes(32).toString('base64')
+  const next: TierAgent[] = []
+  for (const agent of agents.toReversed()) {
+    const path = join(agent.directory, 'muster.yaml')
+    writeFileSync(path, readFileSync(path, 'utf8').replace(RING_KEY, key))
+    await tier.ask(agent, 'handover')
+    await agent.process.exited
+    next.unshift(tier.startAgain(agent.name, NAMES.indexOf(agent.name) + 1))
+  }
+  const [lb] = next as [TierAgent]
+  await eventually(
+    () => poolOf(lb),
+    servers =>
+      servers.length >= 2 &&
+      servers.every(({ name, state }) => /^web-[23]/.test(name) && state === 'ready'),
+  )
+  for (const agent of next)
+    await eventually(
+      () => tier.ask(agent, 'doctor'),
+      () => true,
+    )
+  const { members } = await apiRequest(lb.socket, 'GET /v1/members')
+  if (members.length !== NAMES.length) throw new Error(`${members.length} members remain`)
+  await tier.ask(lb, 'drain', 'web-2')
+  await tier.ask(lb, 'drain', '--undo', 'web-2')
+  await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
+  say('after the guide for a theft: doctor passes on each host, and a drain and a deploy work')
+}
