@@ -40,7 +40,7 @@ import { callOrchestrators } from './components/orchestrators.ts'
 import { keepOverrides, showReplicas } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { registerServices } from './components/register.ts'
-import { reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
+import { announceAllowedServers, reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
 import { scaleWithTraffic } from './components/scaling.ts'
 import {
   endWithMainService,
@@ -88,10 +88,11 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const stickTables = await shareStickTables(node, balancing)
   const addresses = await shareAddresses(node, balancing, stickTables)
   await callFailoverHook(node, { balancing, addresses })
-  await feedTraefik(node)
+  await feedTraefik(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
   reportLostHosts(node, balancing)
+  announceAllowedServers(node, balancing)
   const scheduler = await scheduleReplicas(node, overrides)
   const handlers = handleEvents(node)
 

@@ -34,6 +34,7 @@ const OWN = [
   'labels.hosts',
   'labels.pools',
   'old_workers.max',
+  'pools.<name>.allow_servers',
   'pools.<name>.hold.requests',
   'pools.<name>.min_servers',
   'pools.<name>.outliers',

@@ -20,16 +20,17 @@ import type {
   ServerStatus,
 } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import { memberOf, toNamedServer } from '../../balancer/pool/index.ts'
+import { allowedIn, memberOf, toNamedServer } from '../../balancer/pool/index.ts'
 import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
 import { BalancerDrains, type BalancerForDrains } from '../../balancer/drain/index.ts'
-import { concurrenciesIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
+import { concurrenciesIn, localReplicasIn, unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
+import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
@@ -39,6 +40,7 @@ import { haproxyProcessOf } from './haproxy-process.ts'
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: GossipBackend
+  readonly allowed: AllowedMembers
   readonly peers: Peers
   readonly state: SharedState
   readonly docker: DockerProvider
@@ -49,6 +51,7 @@ interface StartDeps extends Omit<Deps, 'random'> {
 interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
   readonly serf: GossipBackend
+  readonly allowed: AllowedMembers
   readonly peers: Peers
   readonly eventLog: EventLog
   readonly balancer: Balancer
@@ -88,7 +91,7 @@ export class Balancing implements BalancerForDrains {
     this.countRequests = deps.countRequests
     this.longSessions = deps.longSessions
     this.serverStatistics = deps.serverStatistics
-    this.drains = new BalancerDrains(this, deps)
+    this.drains = new BalancerDrains(this, { ...deps, serf: deps.allowed })
   }
 
   /**
@@ -103,7 +106,7 @@ export class Balancing implements BalancerForDrains {
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
       if (!members.has(name)) members.set(name, 'left')
     this.#invalidTagCount = ring?.invalidTagCount ?? 0
-    const concurrencies = concurrenciesIn(this.#deps.serf.members())
+    const concurrencies = concurrenciesIn(this.#deps.allowed.members())
     const options = { members, lists, causes, concurrencies, joinedAtMs: ring?.joinedAtMs }
     const admitted = this.#routes.admitServers(servers, this.balancer.frontendTest())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
@@ -122,8 +125,32 @@ export class Balancing implements BalancerForDrains {
 
   /** Returns the alerts about providers, label routes, and the servers that a user's template lists. */
   alerts(): RaisedAlert[] {
-    const all = [...this.#deps.providers.alerts(), ...this.#routes.alerts(), ...this.#downInTemplate()]
+    const all = [
+      ...this.#deps.providers.alerts(),
+      ...this.#routes.alerts(),
+      ...this.#refusedWithoutServer(),
+      ...this.#downInTemplate(),
+    ]
     return all.slice(0, ALERTS_MAX)
+  }
+
+  /**
+   * Returns alerts for the hosts of a service with `scale` that its pool does not allow. Such a host may
+   * never start a replica, so no refused server would name it.
+   */
+  #refusedWithoutServer(): RaisedAlert[] {
+    const { serf } = this.#deps
+    const isAllowed = allowedIn(this.settings().pools)
+    const others = serf
+      .members()
+      .filter(({ name, status }) => status === 'alive' && name !== serf.local().name)
+    return others.flatMap(({ name, ip, tags }) =>
+      [...localReplicasIn(tags).values()].flatMap(({ pool, serving }) =>
+        pool === undefined || serving > 0 || isAllowed({ pool, ip })
+          ? []
+          : { code: 'server-not-allowed', member: name, server: name, pool, ip },
+      ),
+    )
   }
 
   /**
@@ -342,6 +369,7 @@ export async function startBalancing(
     clock,
     log,
     serf,
+    allowed: deps.allowed,
     peers: deps.peers,
     providers,
     balancer,

@@ -11,6 +11,7 @@ import type { AgentLog } from '../rpc/rpc.ts'
 import type { StartupAbort } from '../services/services.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
+import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
 
 /** The dependencies that the process passes to the agent. */
 export interface AgentDeps extends Deps {
@@ -49,6 +50,8 @@ export interface NodeContext extends HostContext {
   readonly gossip: Serf | undefined
   readonly peers: Peers
   readonly state: SharedState
+  /** The members as they count for replicas and deploys. Parts that count replicas use it instead of `serf`. */
+  readonly allowed: AllowedMembers
   /** The current ring keys. Undefined without encryption. */
   readonly keyring: Keyring | undefined
   /** True if the previous agent had none of these keys. A rotation does not count. */

@@ -20,7 +20,7 @@ import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { discardLearnedFiles } from './new-key.ts'
 import { shareState } from './state.ts'
-import { announceFirstReplicas } from '../../replicas/scheduler/index.ts'
+import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
 
 /** A node that has just begun to gossip. */
 export interface NewNode extends NodeContext {
@@ -95,7 +95,8 @@ export async function startGossip(
     firstTags,
     earlyEvents,
   }
-  return { ...newNode, state: await shareState(newNode) }
+  const state = await shareState(newNode)
+  return { ...newNode, state, allowed: new AllowedMembers({ serf, state }) }
 }
 
 /** Gossips each change of this node's services. */

@@ -27,6 +27,7 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
   const { balancer, metrics } = balancing
   const deps = {
     ...node,
+    serf: node.allowed,
     log: componentLog(node.log, 'balancer'),
     overrides,
     balancer,

@@ -1,4 +1,5 @@
 import { join } from 'node:path'
+import { messageOf, sleep } from '../../base/tools/index.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
 import {
   announceLosses,
@@ -11,6 +12,9 @@ import { readMemory } from '../drivers/usage.ts'
 import { HostMeter } from '../services/host-meter.ts'
 import type { NewNode } from './gossip.ts'
 
+/** A row of `allow_servers` that another member has changed is restored within this time. */
+const ANNOUNCE_MS = 1_000
+
 /** Runs the local replicas of the services with `scale`, and replaces instances that hang or fail. */
 export async function scheduleReplicas(node: NewNode, overrides: Overrides): Promise<Scheduler> {
   const { config, clock, supervisor, scope, components } = node
@@ -19,6 +23,7 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
   const scheduler = await Scheduler.start(
     {
       ...node,
+      serf: node.allowed,
       overrides,
       memory: { now: readMemory, byInstance: async () => (await meter.report()).services },
       path: join(stateDir, 'replicas.json'),
@@ -32,6 +37,29 @@ export async function scheduleReplicas(node: NewNode, overrides: Overrides): Pro
     stop: () => scheduler.stop(),
   })
   return scheduler
+}
+
+/**
+ * Tells all hosts which members this balancer's pools allow. It looks each second, because any member can
+ * change the shared state.
+ */
+export function announceAllowedServers(node: NewNode, balancing: Balancing | undefined): void {
+  if (balancing === undefined) return
+  const { clock, log, allowed, scope } = node
+  scope.run(async signal => {
+    let hasWarned = false
+    while (!signal.aborted) {
+      await allowed.announce(balancing.settings().pools).catch((failure: unknown) => {
+        if (!hasWarned)
+          log.warn(
+            { reason: messageOf(failure) },
+            'cannot tell the hosts of allow_servers; refused members get no requests, but count for replicas',
+          )
+        hasWarned = true
+      })
+      await sleep(clock, ANNOUNCE_MS, signal).catch(() => undefined) // the agent is stopping
+    }
+  })
 }
 
 /**

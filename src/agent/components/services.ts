@@ -97,7 +97,7 @@ export function manageDrains(
   balancing: Balancing | undefined,
   addresses: SharedAddresses | undefined,
 ): OperatorDrains {
-  const drains = new OperatorDrains(node)
+  const drains = new OperatorDrains({ ...node, serf: node.allowed })
   if (addresses !== undefined) balancing?.drains.setAddresses(addresses)
   const connectionWaitMs = () => balancing?.settings().failover.drain
   node.components.add({
@@ -111,11 +111,12 @@ export function manageDrains(
 
 /** Lets operators deploy a new version. */
 export async function manageDeploys(node: NodeContext): Promise<ReportedDeploys> {
-  const { config, serf, peers, scope, components, readConfig } = node
+  const { config, allowed, peers, scope, components, readConfig } = node
   const hosts: DeployHosts = {
     ...peers,
-    members: () => serf.members(),
-    onChange: listener => serf.onChange(listener),
+    members: pools => allowed.members(pools),
+    refusedBy: pool => allowed.refusedBy(pool),
+    onChange: listener => allowed.onChange(listener),
     drain: async request => {
       const drain = components.backend()?.handlers['POST /v1/drain']
       assert(drain !== undefined, 'a deploy begins only when the API is open')

@@ -8,7 +8,7 @@ import type { NodeContext } from './context.ts'
  * Loads this node's copy of the shared state, and keeps it in sync with the copies on the other hosts.
  */
 export async function shareState(
-  node: Omit<NodeContext, 'state'> & { readonly tags: NodeTags },
+  node: Omit<NodeContext, 'state' | 'allowed'> & { readonly tags: NodeTags },
 ): Promise<SharedState> {
   const { config, scope, components } = node
   const file = new StateFile(join(config.state_dir, 'shared-state.json'), SavedState)

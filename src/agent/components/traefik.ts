@@ -1,16 +1,17 @@
 import { componentLog } from '../../base/tools/index.ts'
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
-import { appliesTo, type WantedServer } from '../../balancer/pool/index.ts'
+import { allowedIn, appliesTo, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
 import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
+import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
  * Serves the list of the ring's servers to Traefik. Also tells a stopping service whether Traefik still
  * uses it.
  */
-export async function feedTraefik(node: NodeContext): Promise<void> {
+export async function feedTraefik(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
   const { config, clock, serf, gossip, peers, scope, components } = node
   const { api, cluster, balancer } = config
   if (api.traefik === undefined) return
@@ -36,7 +37,11 @@ export async function feedTraefik(node: NodeContext): Promise<void> {
   const TraefikFeed = await loadTraefikFeed()
   const joinsOthers = cluster.join.length > 0 || cluster.discover !== undefined
   const { checks } = api.traefik
-  const feed = new TraefikFeed({ clock, serf, members, drainOf, checks, joinsOthers })
+  const list = () => {
+    const all = members.list()
+    return { ...all, servers: all.servers.filter(allowedIn(balancing?.settings().pools ?? {})) }
+  }
+  const feed = new TraefikFeed({ clock, serf, members: { list }, drainOf, checks, joinsOthers })
   const follow = () => void members.list() // pings new members
   follow()
   scope.defer(serf.onChange(follow))

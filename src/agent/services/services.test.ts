@@ -133,6 +133,7 @@ async function host(
   )
   const host = new HostServices({
     ...parts,
+    allowed: parts.serf,
     overrides: { get: () => undefined },
     scheduler: {} as never,
   })

@@ -110,6 +110,7 @@ async function stopOrKill(
 
 interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly serf: GossipBackend
+  readonly allowed: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags
@@ -174,7 +175,7 @@ export class HostServices {
   constructor(deps: HostServicesDeps) {
     this.#deps = deps
     this.#leavingServices = new LeavingServices({ ...deps, drainsEndAtMs: () => this.#drainsEndAtMs })
-    this.#scaledRestarts = new ScaledRestarts(deps)
+    this.#scaledRestarts = new ScaledRestarts({ ...deps, serf: deps.allowed })
   }
 
   alerts(): RaisedAlert[] {

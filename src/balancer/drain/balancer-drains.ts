@@ -41,7 +41,7 @@ import type { ServerCounts } from './sentences.ts'
 interface BalancerDrainsDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: Peers
   readonly state: SharedState
   readonly eventLog?: Pick<EventLog, 'append'>

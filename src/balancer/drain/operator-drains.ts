@@ -32,7 +32,7 @@ export type DrainRequest = RequestOf<'POST /v1/drain'>
 
 interface OperatorDrainsDeps {
   readonly clock: Clock
-  readonly serf: GossipBackend
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: Peers
   readonly state: SharedState
 }

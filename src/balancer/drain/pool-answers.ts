@@ -47,7 +47,7 @@ const GRACE_PERIOD_MS_MIN = 1_000
 export class PoolAnswers {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: NamedServerStatus) => boolean
-  readonly #deps: { readonly clock: Clock; readonly serf: GossipBackend }
+  readonly #deps: { readonly clock: Clock; readonly serf: Pick<GossipBackend, 'members'> }
   readonly #budget = new DisruptionBudget()
   #isStopping = false
 
@@ -55,7 +55,7 @@ export class PoolAnswers {
   constructor(
     balancer: BalancerForDrains,
     isAvailable: (server: NamedServerStatus) => boolean,
-    deps: { readonly clock: Clock; readonly serf: GossipBackend },
+    deps: { readonly clock: Clock; readonly serf: Pick<GossipBackend, 'members'> },
   ) {
     this.#balancer = balancer
     this.#isAvailable = isAvailable

@@ -16,6 +16,7 @@ export type { Reason } from './reason.ts'
 export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'
 export {
   type Admin,
+  allowedIn,
   isListed,
   isServing,
   type Liveness,

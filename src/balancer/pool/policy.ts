@@ -8,6 +8,8 @@ export interface DecisionContext {
   /** The time of the first successful join. Undefined until then. */
   readonly joinedAtMs: number | undefined
   readonly drainTimeoutMs: number
+  /** True if the pool's `allow_servers` lacks the server's address. */
+  readonly isRefused?: boolean
   /** True if this agent also probes new `plain` servers, whose member runs only Serf. */
   readonly probesPlain: boolean
   /** Another alive member that now has the server's address and port. */
@@ -70,8 +72,10 @@ export const FAILED_PROBES_MAX = 2 // the default of `check.fall`
  * Decides which state one server should have. The state of its member or list gives the first decision.
  * Three things can override it: `disabled` in the user's template, an ejection as an outlier, and the
  * rule that an outdated or backup server gets traffic only as the last resort.
+ * A server that its pool does not allow is removed at once, even if it is the last one.
  */
 export function decide(server: Readonly<Server>, context: DecisionContext): Decision {
+  if (context.isRefused === true) return remove({ code: 'not-allowed' })
   const decision = decideByLiveness(server, context)
   const { disabledAt: place } = context
   if (place !== undefined && decision.isRemoved !== true)

@@ -18,9 +18,10 @@ type Cause =
    * - `moving`: the member has a new server at another address, which is not ready yet
    * - `vanished`: the server is no longer in HAProxy, although no agent removed it
    * - `no-pool`: the pool is no longer in the configuration
+   * - `not-allowed`: the pool's `allow_servers` lacks the server's address
    */
   | { readonly code: 'new' | 'announced' | 'alive' | 'unchecked' | 'draining' | 'reaped' | 'withdrawn' }
-  | { readonly code: 'moving' | 'vanished' | 'no-pool' }
+  | { readonly code: 'moving' | 'vanished' | 'no-pool' | 'not-allowed' }
   /** The server waits for this agent's first good probe. `problem`: why the last one failed. */
   | { readonly code: 'unproven'; readonly problem?: string }
   /** The server failed too often in a short time. It gets no traffic for `forMs`. */

@@ -59,6 +59,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`no provider of its pool lists it${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,
   vanished: 'not in HAProxy any more',
   'no-pool': 'its pool is not in the configuration any more',
+  'not-allowed': 'allow_servers of its pool lacks its address',
   'checks-pass': "HAProxy's checks pass again",
   'checks-fail': "HAProxy's checks fail",
   maintenance: 'it is switched off in HAProxy',

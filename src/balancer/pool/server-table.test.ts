@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { WantedServer } from './server.ts'
+import { allowedIn, type WantedServer } from './server.ts'
 import { type MemberStates, ServerTable } from './server-table.ts'
 
 const era = { nowMs: 1_000, joinedAtMs: 0, drainTimeoutMs: 30_000 }
@@ -209,3 +209,23 @@ test("a container's server goes without a break in its checks if something else 
   ])
   expect(look('alive', 'answers')).toBe('ready')
 })
+
+test.each(['alive', 'failed', 'unclaimed'] as const)(
+  'the last server leaves at once if its pool no longer allows it, when it is %s',
+  liveness => {
+    const table = new ServerTable(() => false)
+    const server = { ...found('web-1'), host: 'web-1', state: 'ready' } as const
+    const announce = () =>
+      table.update(liveness === 'unclaimed' ? [] : [{ ...server, liveness }], undefined, 0)
+    table.adopt(server, 0)
+    table.observe(() => ({ ...server, admin: 'ready', isUp: true, isChecked: true }), 0)
+    announce()
+    table.isAllowed = allowedIn({ web: { allow_servers: ['10.0.0.0/30', 'fd00::/8'] } })
+    expect(table.decide(era).servers).toMatchObject([{ decision: { targetState: 'ready' } }])
+
+    table.isAllowed = allowedIn({ web: { allow_servers: ['10.0.0.20', '10.0.0.0/31'] } })
+    expect(table.decide(era).removed).toMatchObject([{ decision: { reason: { code: 'not-allowed' } } }])
+    announce()
+    expect(table.all()).toEqual([])
+  },
+)

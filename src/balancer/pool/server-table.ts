@@ -46,6 +46,8 @@ export class ServerTable {
   lists: ReadonlyMap<string, PoolLists> = new Map()
   /** Finds the line of a user's template that has a server with `disabled`. */
   disabledAt: ((server: WantedServer) => string | undefined) | undefined
+  /** Tells whether the pool's `allow_servers` has the server. No other server enters the table, or stays in it. */
+  isAllowed: (server: WantedServer) => boolean = () => true
   readonly #probesPlain: (pool: string) => boolean
   readonly #servers = new Map<string, Server>()
   /** The keys of the servers adopted from a former agent that no member or list has claimed yet. */
@@ -178,6 +180,7 @@ export class ServerTable {
       // HAProxy does not check a server in maintenance, so it would not see a break.
       if (outlier?.isEjected && outlier.isConfirmed) server.lastDownMs = nowMs
       const decision = decide(server, {
+        isRefused: !this.isAllowed(server.wanted),
         outlier,
         probesPlain: this.#probesPlain(pool),
         newOwner: owner === name ? undefined : owner,
@@ -250,7 +253,7 @@ export class ServerTable {
     // Gossip can be a recording. So a member comes, or comes back, only when it has answered a ping.
     const isUnconfirmed = wanted.agent === 'silent' || wanted.agent === 'gone'
     if (server === undefined) {
-      if (!FINAL_LIVENESS.has(wanted.liveness) && !isUnconfirmed)
+      if (!FINAL_LIVENESS.has(wanted.liveness) && !isUnconfirmed && this.isAllowed(wanted))
         this.#servers.set(key, newServer(wanted, nowMs))
       return
     }

@@ -1,5 +1,5 @@
 import { isIP } from 'node:net'
-import { formatAddress } from '../../base/tools/index.ts'
+import { formatAddress, networkTest } from '../../base/tools/index.ts'
 import type { Reason } from './reason.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 
@@ -210,6 +210,16 @@ export function refusalOf(server: Omit<WantedServer, 'state' | 'liveness'>): str
   if (!isInteger(server.port, 1, 65535)) return 'its port is not 1 to 65535'
   if (!isInteger(server.weight, 0, 256)) return 'its weight is not 0 to 256'
   return undefined
+}
+
+/** Returns a function that tells whether `allow_servers` of a pool has the address of a server. */
+export function allowedIn(
+  pools: Readonly<Record<string, { readonly allow_servers: readonly string[] | null }>>,
+): (server: Pick<WantedServer, 'pool' | 'ip'>) => boolean {
+  const tests = new Map(
+    Object.entries(pools).map(([pool, { allow_servers }]) => [pool, networkTest(allow_servers)]),
+  )
+  return ({ pool, ip }) => tests.get(pool)?.(ip) ?? true
 }
 
 function isInteger(value: number, min: number, max: number): boolean {

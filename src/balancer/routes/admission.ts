@@ -263,7 +263,7 @@ class HostNames {
   readonly #open: readonly string[] | null
   readonly #self: string
 
-  constructor({ frontends, labels }: BalancerSettings, { self, dashboardHost }: AdmissionFacts) {
+  constructor({ frontends, pools, labels }: BalancerSettings, { self, dashboardHost }: AdmissionFacts) {
     const ofFrontend = ({ tls, routes }: FrontendSettings) => [
       ...(tls?.hosts ?? []),
       ...routes.flatMap(({ host }) => host),
@@ -271,7 +271,11 @@ class HostNames {
     this.#own = Object.values(frontends)
       .flatMap(ofFrontend)
       .concat(dashboardHost ?? [])
-    this.#open = labels.hosts
+    // A default pool gets all names that the settings do not list. So `*` would give its requests away.
+    const isDefaultLimited = Object.values(frontends).some(
+      ({ pool, mode }) => mode !== 'tcp' && pools[pool ?? '']?.allow_servers,
+    )
+    this.#open = isDefaultLimited ? (labels.hosts ?? []).filter(host => host !== '*') : labels.hosts
     this.#self = self
   }
 

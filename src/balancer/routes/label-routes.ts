@@ -1,6 +1,6 @@
 import { type Address, formatAddress, groupBy, type Log } from '../../base/tools/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
-import { serverKey, type WantedServer } from '../pool/index.ts'
+import { allowedIn, serverKey, type WantedServer } from '../pool/index.ts'
 import { type Admission, admit, claimKey, isAdmitted } from './admission.ts'
 import { type LabeledServerStatus, labeledServers, type MemberContainers } from './labeled-servers.ts'
 import { findRefusedRoutes } from './refused-routes.ts'
@@ -139,6 +139,13 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
         this.#refusedServers.push({ code: isLoop ? 'server-is-frontend' : 'pool-closed', ...who })
       return { ...server, liveness: 'withdrawn' }
     })
+    // `ServerTable` keeps these servers out. Here they only get their alert.
+    const isAllowed = allowedIn(this.#inForce.own.pools)
+    for (const server of admitted.filter(server => server.liveness === 'alive' && !isAllowed(server))) {
+      const { host: member, name, pool, ip } = server
+      const address = formatAddress(server)
+      this.#refusedServers.push({ code: 'server-not-allowed', member, server: name, pool, ip, address })
+    }
     this.#labeled = admitted.filter(({ isLabeled, liveness }) => isLabeled && liveness === 'alive')
     return admitted
   }

@@ -260,3 +260,23 @@ test("a refused path stays closed beside many other refused routes, but does not
   expect(pathsOf(claim('b', many), shop, claim('a', admin))).toEqual(['/admin*'])
   expect(pathsOf(claim('b', admin), shop)).toEqual([])
 })
+
+test('labels take no request from a pool with allow_servers', () => {
+  const routes = [{ host: 'api.org', pool: 'shop' }]
+  const lb = balancerWith({
+    frontends: { http: { bind: ':80', pool: 'shop', routes } },
+    pools: { shop: { allow_servers: '10.0.1.0/24' } },
+    labels: { hosts: ['*', 'blog.org', 'api.org'] },
+  })
+  lb.run('blog', {
+    blog: host('blog.org'),
+    login: host('shop.org', '/login'),
+    wildcard: host('*.org'),
+    api: host('api.org', '/login'),
+  })
+  lb.run('lb', { local: host('www.shop.org') })
+
+  expect(lb.targetOf('blog.org')).toBe('blog')
+  for (const name of ['shop.org', 'www.shop.org', 'api.org'])
+    expect(lb.targetOf(name, '/login')).toBe('pool shop')
+})

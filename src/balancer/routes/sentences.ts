@@ -59,6 +59,14 @@ export type AdmissionRefusal = { readonly member: string } & (
       readonly pool: string
       readonly container?: string
     }
+  | {
+      readonly code: 'server-not-allowed'
+      readonly server: string
+      readonly ip: string
+      /** Undefined if the member has no ready server. */
+      readonly address?: string
+      readonly pool: string
+    }
   | { readonly code: 'member-unconfirmed'; readonly server: string; readonly address: string }
 )
 
@@ -157,6 +165,11 @@ export const ROUTE_ALERTS: AlertTypes<RouteAlert> = {
     ...REFUSAL,
     sentence: ({ server, pool, address }) =>
       say`${server} gets no requests for pool ${pool}, because ${address} is the balancer's own address. Give the application another port`,
+  },
+  'server-not-allowed': {
+    ...REFUSAL,
+    sentence: ({ server, pool, ip }) =>
+      say`${server} gets no requests, because pool ${pool} does not allow its address. If it may serve the pool, add ${quoteLine(ip)} to balancer.pools.${pool}.allow_servers in muster.yaml of the balancer`,
   },
   'member-unconfirmed': {
     ...REFUSAL,

@@ -1,4 +1,4 @@
-import { isIP, isIPv6 } from 'node:net'
+import { BlockList, isIP, isIPv6 } from 'node:net'
 
 /** An IP address as text, and a port. IPv6 addresses have no brackets. */
 export interface Address {
@@ -19,6 +19,20 @@ export function isLoopback(ip: string): boolean {
 /** True for the private IPv4 addresses of RFC 1918 and RFC 6598. */
 export function isPrivate(ip: string): boolean {
   return /^(10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])\.)/.test(ip)
+}
+
+/**
+ * Returns a function that tells whether an IP address is in a list. An IPv4-mapped address counts as IPv4.
+ * @param networks valid addresses or networks, such as `10.0.0.0/8`. Without a list, all addresses pass
+ */
+export function networkTest(networks: readonly string[] | null | undefined): (ip: string) => boolean {
+  if (networks === null || networks === undefined) return () => true
+  const familyOf = (ip: string) => (ip.includes(':') ? 'ipv6' : 'ipv4')
+  const list = new BlockList()
+  for (const [ip = '', bits] of networks.map(network => network.split('/')))
+    if (bits === undefined) list.addAddress(ip, familyOf(ip))
+    else list.addSubnet(ip, Number(bits), familyOf(ip))
+  return ip => list.check(ip, familyOf(ip))
 }
 
 /**

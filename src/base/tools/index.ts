@@ -7,6 +7,7 @@ export {
   ipToBytes,
   isLoopback,
   isPrivate,
+  networkTest,
   parseHostPort,
 } from './address.ts'
 export {

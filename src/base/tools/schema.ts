@@ -90,6 +90,15 @@ export const orNull = <T extends z.ZodType>(value: T) =>
 export const listOf = <T extends z.ZodType>(rule: string, item: T) =>
   z.union([item.transform(value => [value]), z.array(item)], `${rule}, or a list of them`)
 
+/** One IP address or network, or a list of them. */
+export const networks = listOf(
+  'takes an address or a network',
+  z.union(
+    [z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()],
+    'takes an address or a network, such as 10.0.0.0/8',
+  ),
+)
+
 /** A map of settings. Unknown settings are errors. */
 export const settings = <T extends z.ZodRawShape>(shape: T) =>
   z.strictObject(shape, 'takes a map of settings')

@@ -100,6 +100,7 @@ async function standUp(script: Script = {}) {
       await Promise.all(nodes.map(askOne))
       return { answers, failures }
     },
+    refusedBy: () => [],
     members: () =>
       (answers['GET /v1/members']?.('web-1', {}) as { members: [] } | undefined)?.members ?? [],
     onChange: listener => changes.add(listener),

@@ -13,6 +13,7 @@ export {
   localReplicasTags,
   unreadyPoolsIn,
   wantedTags,
+  withoutServices,
 } from './scale.ts'
 export {
   isBalancer,

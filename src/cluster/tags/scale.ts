@@ -96,6 +96,22 @@ export function localReplicasIn(tags: Tags): Map<string, LocalReplicas> {
 }
 
 /**
+ * Returns the tags without the `pool.*` and `scale.*` tags that `isRefused` chooses.
+ * @param isRefused gets the tag's pool, which a worker lacks. For a `scale.*` tag, it also gets the service
+ */
+export function withoutServices(
+  tags: Tags,
+  isRefused: (pool: string | undefined, service?: string) => boolean,
+): Tags {
+  const locals = [...localReplicasIn(tags)]
+  const refused = [
+    ...poolsIn(tags).flatMap(pool => (isRefused(pool) ? poolTag(pool) : [])),
+    ...locals.flatMap(([name, { pool }]) => (isRefused(pool, name) ? localReplicasTag(name) : [])),
+  ]
+  return Object.fromEntries(Object.entries(tags).filter(([key]) => !refused.includes(key)))
+}
+
+/**
  * Returns the pools in which the member has a service, but no ready server. A pool with `scale` counts
  * only while the member is starting a replica, because a host without replicas is normal.
  */

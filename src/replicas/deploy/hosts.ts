@@ -9,7 +9,10 @@ export type DeployMember = Pick<SerfMember, 'name' | 'status' | 'tags'>
  * agent's handlers directly.
  */
 export interface DeployHosts extends Pick<PeerRequests, 'ask' | 'askEach'> {
-  readonly members: () => readonly DeployMember[]
+  /** @param pools a member that one of these pools does not allow lacks the tags of its services */
+  readonly members: (pools?: readonly string[]) => readonly DeployMember[]
+  /** Returns the names of the members that a pool does not allow. */
+  readonly refusedBy: (pool: string) => readonly string[]
   /** Calls the listener when `members` changes. @returns a function that removes the listener */
   readonly onChange: (listener: () => void) => () => void
   /** Drains a server, as `muster drain` does. @throws the reason of a refusal */

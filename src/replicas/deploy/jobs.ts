@@ -8,7 +8,7 @@ import {
 import { type Clock, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
 import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { DeployHosts } from './hosts.ts'
-import { type DeployPlan, type DeployRequest, observeRing, planDeploy } from './plan.ts'
+import { type DeployPlan, type DeployRequest, observeRing, planDeploy, refusalText } from './plan.ts'
 import { progressOf, ProgressReporter } from './progress.ts'
 import { DeployRecord, type DeployState } from './record.ts'
 import type { ReportedDeploys } from './reported-deploys.ts'
@@ -196,6 +196,8 @@ export class DeployJobs {
     const { hosts, clock, log } = this.#deps
     const record = this.#addRecord(firstStateOf(request, plan, clock))
     record.add({ code: 'planned', hosts: plan.hosts })
+    for (const host of plan.refused)
+      record.add({ code: 'host-progress', node: host.node, sentence: refusalText(host) })
     using reporter = new ProgressReporter(plan.balancers, this.#deps)
     await new DeployRun(plan, {
       hosts,

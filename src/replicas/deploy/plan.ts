@@ -33,6 +33,8 @@ export interface DeployPlan {
    * deploy number marks them as outdated.
    */
   readonly lostScaled: readonly string[]
+  /** The hosts of the service that its pool does not allow. They take no part. */
+  readonly refused: readonly RefusedHost[]
   /** The pools of the service, usually one. */
   readonly pools: readonly string[]
   /** The balancers that get the deploy's progress. */
@@ -47,7 +49,13 @@ export interface LostHost {
   readonly isServing: boolean
 }
 
+interface RefusedHost {
+  readonly node: string
+  readonly pool: string
+}
+
 interface ObservedRing {
+  readonly refused: readonly RefusedHost[]
   readonly members: readonly DeployMember[]
   /** The status of each alive member that has answered, by its name. */
   readonly statuses: ReadonlyMap<string, Pick<AgentStatus, 'services' | 'templates' | 'balancer'>>
@@ -57,7 +65,8 @@ const WATCH_MS = 10_000
 
 /**
  * Asks all alive members for their services. Only hosts with a pool or with the tag `scale.<service>`
- * must answer. The other members are balancers or plain Serf agents.
+ * must answer. The other members are balancers or plain Serf agents. Members that the service's pool does
+ * not allow need not answer, and their services are left out.
  * @throws the request's error if a host must answer, but does not
  */
 export async function observeRing(
@@ -65,16 +74,32 @@ export async function observeRing(
   service: string,
   signal: AbortSignal,
 ): Promise<ObservedRing> {
-  const members = hosts.members()
-  const alive = members.filter(({ status }) => status === 'alive')
-  const names = alive.map(({ name }) => name)
+  const names = hosts.members().flatMap(({ name, status }) => (status === 'alive' ? name : []))
   const { answers, failures } = await hosts.askEach(names, 'GET /v1/status', {}, { signal })
-  for (const { name, tags } of alive) {
+  const claims = [...answers].flatMap(([node, status]) => {
+    const found = [...status.services, ...(status.templates ?? [])].find(({ name }) => name === service)
+    return found === undefined ? [] : { node, status, pool: found.pool }
+  })
+  const refuses = (pool: string, node: string) => hosts.refusedBy(pool).includes(node)
+  // A refused host can name any pool, or none. So the pools of the other hosts must allow it, too.
+  const pools = sortedOnce([
+    ...claims.flatMap(({ node, pool }) => (pool && !refuses(pool, node) ? pool : [])),
+    ...[...localReplicasByHost(service, hosts.members()).values()].flatMap(({ pool }) => pool ?? []),
+  ])
+  const refused: RefusedHost[] = []
+  for (const { node, status, pool: own } of claims) {
+    const pool = [...pools, own].find(name => name && refuses(name, node))
+    if (pool === undefined) continue
+    refused.push({ node, pool })
+    answers.set(node, { ...status, services: [], templates: [] })
+  }
+  const members = hosts.members(pools)
+  for (const { name, tags } of members) {
     const failure = failures.get(name)
     if (failure !== undefined && (poolsIn(tags).length > 0 || localReplicasIn(tags).has(service)))
       throw failure
   }
-  return { members, statuses: answers }
+  return { members, statuses: answers, refused }
 }
 
 /**
@@ -93,6 +118,11 @@ export function planDeploy(
   )
   const instances = all.filter(({ name }) => name === request.service)
   if (instances.length === 0) {
+    const [host] = ring.refused
+    if (host !== undefined)
+      throw new NotFoundError(
+        `no host of ${request.service} is allowed; ${host.node}: ${refusalText(host)}`,
+      )
     const known = sortedOnce(all.map(({ name }) => name))
     throw new NotFoundError(
       `no host has a service ${request.service}; services in the ring: ${known.length > 0 ? joinNames(known) : 'none'}`,
@@ -120,9 +150,14 @@ export function planDeploy(
     atOnce: request.atOnce ?? 1,
     lost: lostHosts(ring, pools).filter(({ node }) => !locals.has(node)),
     lostScaled: failed.filter(node => locals.has(node)),
+    refused: ring.refused,
     pools,
     balancers: balancers.map(({ name }) => name),
   }
+}
+
+export function refusalText({ pool }: RefusedHost): string {
+  return `left out, because balancer.pools.${pool}.allow_servers lacks its address`
 }
 
 /**

@@ -71,6 +71,7 @@ class FakeRing {
       askEach: (nodes, endpoint, request) =>
         collectReplies(nodes, node => ask(node, endpoint, request)),
       members: () => NODES.map(memberOf),
+      refusedBy: () => [],
       onChange: listener => this.#listeners.add(listener),
       drain: async ({ server }) => {
         await this.#script['POST /v1/drain']?.(server, this)
@@ -88,6 +89,7 @@ async function deploy(script: Script = {}, given: Partial<DeployPlan> = {}, late
   const plan = {
     ...lists,
     ...numbers,
+    refused: [],
     releaseHost: undefined,
     hasRelease: false,
     hosts: NODES,

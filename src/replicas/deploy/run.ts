@@ -136,7 +136,7 @@ export class DeployRun {
     const { service, hosts, unchanged } = record.state
     let last: { readonly receiver: string | undefined; readonly atMs: number } | undefined
     while (this.#evensOut && !this.#signal.aborted && reporter.stoppedBy === undefined) {
-      const { receiver, isChanging } = spreadAmong(service, this.#deps.hosts.members())
+      const { receiver, isChanging } = spreadAmong(service, this.#deps.hosts.members(this.#plan.pools))
       if (receiver !== undefined && unchanged.includes(receiver))
         return record.update({ unchanged: [receiver, ...unchanged.filter(node => node !== receiver)] })
       if (receiver !== undefined && hosts.some(({ node }) => node === receiver))

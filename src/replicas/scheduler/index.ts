@@ -3,6 +3,7 @@
  * of this host to `placement`, and lets the supervisor carry out the decisions. `scheduler.ts` has that
  * loop.
  */
+export { AllowedMembers } from './allowed-members.ts'
 export { announceLosses, answerHosts } from './balancer-news.ts'
 export { CompleteDeploys, nextDeployNumber } from './deploy-numbers.ts'
 export { replaceOutliers } from './outliers.ts'

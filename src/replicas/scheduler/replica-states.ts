@@ -22,7 +22,7 @@ const ASK_PAUSE_MS_MAX = 2_000
 
 interface StatesDeps {
   readonly clock: Clock
-  readonly serf: GossipBackend
+  readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: PeerQueries
   readonly onChange: () => void
 }

@@ -23,7 +23,7 @@ export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['
 interface ServiceDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags

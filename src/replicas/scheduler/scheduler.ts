@@ -43,7 +43,7 @@ import { toSentence } from './sentences.ts'
 interface SchedulerDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
   readonly peers: Peers
   readonly state: SharedState
   readonly supervisor: Supervisor

@@ -14,6 +14,7 @@ import {
   sleep,
 } from '../../../base/tools/index.ts'
 import {
+  allowedIn,
   type Decided,
   type DetectionChange,
   detectionChanges,
@@ -99,6 +100,7 @@ export class Decisions {
     this.checkListeners = new Listeners('checks', deps.log)
     this.table = new ServerTable(pool => this.#layout.probesMembersWithoutMuster(pool))
     this.table.disabledAt = server => this.#layout.staticServers()?.disabledAt(server)
+    this.table.isAllowed = allowedIn(layout.config.pools)
     this.#prober = new Prober(deps, {
       timeoutMs: PROBE_TIMEOUT_MS,
       isNeeded: key => this.table.needsProbe(key),
@@ -123,6 +125,7 @@ export class Decisions {
 
   setLayout(layout: Layout): void {
     this.#layout = layout
+    this.table.isAllowed = allowedIn(layout.config.pools)
     this.#isStale = true
   }
 

@@ -10,6 +10,7 @@ import {
   line,
   listOf,
   mapOf,
+  networks,
   path,
   poolName,
   port,
@@ -94,10 +95,19 @@ const sticky = z
 const BALANCE =
   /^(?:leastconn|roundrobin|static-rr|random|first|source|uri|url_param|hdr|hash|rdp-cookie)(?:[ (][A-Za-z0-9_.,() -]*)?$/
 
+/** Hosts get the list in one entry of the shared state. That leaves room for about 50 IPv4 addresses. */
+const allowedServers = networks.refine(
+  list => list.join().length <= 700,
+  'is too long; write networks, such as 10.0.1.0/24',
+)
+
 /** A pool of servers for the same requests. */
 const pool = settings({
   from: orNull(from).describe(
     'Where the servers come from ([providers.md](providers.md)). Default: the ring.',
+  ),
+  allow_servers: orNull(allowedServers).describe(
+    'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](keys.md#limit-what-a-member-may-do)). Default: all.',
   ),
   // A member can set another port with the tag `port`.
   port: port
@@ -304,11 +314,6 @@ const extraLines = z
   })
   .prefault([])
 
-const network = z.union(
-  [z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()],
-  'takes an address or a network, such as 10.0.0.0/8',
-)
-
 /**
  * The keys of the section `balancer` that are about HAProxy. The module `config` adds the keys of other
  * modules.
@@ -340,7 +345,7 @@ export const BALANCER_KEYS = {
     .min(1)
     .optional()
     .describe("HAProxy's `maxconn`. Default: 10000, or less if the descriptor limit is low."),
-  trusted_proxies: listOf('takes an address or a network', network)
+  trusted_proxies: networks
     .prefault([])
     .describe(
       'The addresses or networks of proxies in front, such as a CDN. Only their `X-Forwarded-*` headers count.',

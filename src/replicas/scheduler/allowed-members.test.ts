@@ -1,0 +1,63 @@
+import { expect, test } from 'vitest'
+import type { StateEntry } from '../../cluster/api/index.ts'
+import { Table } from '../../cluster/state/table.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
+import { AllowedMembers } from './allowed-members.ts'
+
+const SHOP = { shop: { allow_servers: ['10.0.1.0/24'] }, blog: { allow_servers: ['10.0.2.1'] } }
+
+/** A ring with one shared state. `on` returns the view of one member. */
+function ringWith(liarTag: string) {
+  const members = [
+    { name: 'lb-1', ip: '10.0.0.1', tags: { role: 'balancer' } },
+    { name: 'lb-2', ip: '10.0.0.2', tags: { role: 'balancer' } },
+    { name: 'shop-1', ip: '10.0.1.1', tags: { 'scale.web': 'a2b2@shop' } },
+    { name: 'shop-2', ip: '10.0.1.2', tags: { 'scale.web': 'a2b2@shop' } },
+    { name: 'liar', ip: '10.0.2.1', tags: { 'scale.web': liarTag } },
+  ].map(member => ({ ...member, status: 'alive' }))
+  let entries: StateEntry[] = []
+  const store = {
+    entries: () => entries,
+    async write(key: string, value: string | undefined) {
+      entries = [...entries.filter(entry => entry.key !== key), { key, value, stamp: 1, writer: '' }]
+    },
+    onChange: () => () => undefined,
+  }
+  const on = (self: string) => {
+    const all = members as unknown as SerfMember[]
+    const local = () => all.find(({ name }) => name === self) as SerfMember
+    return new AllowedMembers({
+      serf: { members: () => all, local, onChange: store.onChange },
+      state: { table: (prefix, schema) => new Table(store, prefix, schema) },
+    })
+  }
+  const countedOn = (self: string) =>
+    on(self)
+      .members()
+      .flatMap(({ name, tags }) => ('scale.web' in tags ? name : []))
+  return { members, on, countedOn }
+}
+
+test.each(['@shop', '@blog', '@other', ''])(
+  'a refused member does not count for the hosts of a service, if its tag ends with "%s"',
+  async pool => {
+    const { on, countedOn } = ringWith(`a9b9r9${pool}`)
+    await on('lb-1').announce(SHOP)
+    expect(countedOn('shop-1')).toEqual(['shop-1', 'shop-2'])
+    // A balancer reads a tag with another limited pool only for that pool.
+    expect(countedOn('lb-1')).toEqual(['shop-1', 'shop-2', ...(pool === '@blog' ? ['liar'] : [])])
+  },
+)
+
+test('all alive balancers must allow a member, and a removed list no longer counts', async () => {
+  const { members, on, countedOn } = ringWith('a9b9@shop')
+  await on('lb-1').announce(SHOP)
+  await on('lb-2').announce({ shop: { allow_servers: ['10.0.1.1', '10.0.2.1'] } })
+  expect(countedOn('shop-1')).toEqual(['shop-1'])
+
+  Object.assign(members[1] ?? {}, { status: 'failed' })
+  expect(countedOn('shop-1')).toEqual(['shop-1', 'shop-2'])
+
+  await on('lb-1').announce({ shop: { allow_servers: null } })
+  expect(countedOn('shop-1')).toEqual(['shop-1', 'shop-2', 'liar'])
+})
