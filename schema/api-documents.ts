@@ -24,7 +24,7 @@ const CALLERS: Readonly<Record<Caller, string>> = {
   operator:
     'A key for which a link from `muster dashboard` was exchanged. Its changes are in the history, with its user.',
   link: 'The code in a link from `muster dashboard`.',
-  ring: 'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the ring key or the balancer key.',
+  ring: 'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the ring key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send a command.',
   balancer: 'Another agent, if its key is derived from the balancer key.',
 }
 const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
@@ -68,9 +68,9 @@ export function openApiDocument(): string {
 /** Returns `docs/api.md`. */
 export function apiDocument(): string {
   const callers = Object.entries(CALLERS).map(([name, who]) => [`\`${name}\``, who])
-  const overview = routes.map(([endpoint, { rights, summary }]) => [
+  const overview = routes.map(([endpoint, { rights, isCommand, summary }]) => [
     linkTo(endpoint),
-    rights.join(', '),
+    rights.join(', ').replace('ring', isCommand ? 'ring (command)' : 'ring'),
     summary,
   ])
   const blocks = [

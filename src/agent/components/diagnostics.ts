@@ -137,7 +137,7 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   components.add({
     api: {
       'GET /v1/report': ({ at }) => reporter.moment(at),
-      'GET /v1/view': ({ changed }) => reporter.view(changed),
+      'GET /v1/view': ({ changed }, sender) => reporter.view(changed, sender),
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),

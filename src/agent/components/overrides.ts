@@ -30,11 +30,19 @@ export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: R
   const demands = scaling && (() => scaling.demands())
   const completeDeploys = new CompleteDeploys(node)
   const problems = () => scheduler.problems()
-  const overview = new Overview({ ...node, completeDeploys, overrides, demands, problems })
+  const overview = new Overview({
+    ...node,
+    serf: node.allowed,
+    completeDeploys,
+    overrides,
+    demands,
+    problems,
+  })
   components.add({
     api: {
       ...scaleCommands({ ...node, overview, overrides }),
-      'GET /v1/own-scale': () => overview.own(),
+      'GET /v1/own-scale': (_request, { isRestricted }) =>
+        isRestricted === true ? { ...overview.own(), problems: [] } : overview.own(),
     },
   })
   const history = new NumberHistory(eventLog)

@@ -37,8 +37,14 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
  * Checks a request from another agent. Refuses the parameter `node`, so that no agent can relay a
  * request to a third agent.
  */
-export function agentAccess({ method, path, query }: Received, hasBalancerKey: boolean): Access {
+export function agentAccess(request: Received, hasBalancerKey: boolean, node = 'this host'): Access {
+  const { method, path, query, ip, isRestricted } = request
   const route = query.has('node') ? undefined : routeOf(`${method} ${path}`)
+  if (route?.isCommand === true && isRestricted === true)
+    return refuse(
+      403,
+      `${node} takes no commands from ${ip}. To allow them, add "${ip}" to cluster.allow_commands_from in its muster.yaml, and run muster handover there`,
+    )
   if (route?.rights.includes('ring')) return { route }
   if (!route?.rights.includes('balancer')) return refuse(403, 'other agents may not send this request')
   return hasBalancerKey ? { route } : refuse(403, 'this needs the balancer key')

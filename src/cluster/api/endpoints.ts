@@ -83,6 +83,8 @@ export interface ApiBackend {
 export interface RequestSender {
   /** The address of another agent. Undefined for all other callers. */
   readonly ip?: string | undefined
+  /** True for an agent that `cluster.allow_commands_from` lacks. Its answer must have no line of a log. */
+  readonly isRestricted?: boolean | undefined
 }
 
 /** An HTTP request as it is sent, without the types of its route. */

@@ -21,6 +21,7 @@ export type {
   AskOptions,
   AskPeer,
   ClientRequestOf,
+  RequestSender,
   ApiEndpoint,
   EndpointFor,
   Handlers,

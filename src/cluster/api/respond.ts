@@ -85,7 +85,7 @@ export function errorAnswer(status: number, error: string): RawAnswer {
 }
 
 async function handle(route: ApiRoute, request: Received, backend: ApiBackend): Promise<unknown> {
-  const { method, path, ip } = request
+  const { method, path, ip, isRestricted } = request
   const handlers = backend.handlers as Readonly<Record<string, Handler | undefined>>
   const handler = handlers[`${method} ${path}`]
   if (handler === undefined)
@@ -94,7 +94,7 @@ async function handle(route: ApiRoute, request: Received, backend: ApiBackend): 
         ? `${backend.node} is not a balancer; ask a balancer`
         : `${backend.node} does not run the part that answers ${path}`,
     )
-  return await handler(await readRequest(route, request), { ip })
+  return await handler(await readRequest(route, request), { ip, isRestricted })
 }
 
 async function passOn(route: ApiRoute, request: Received, node: string, backend: ApiBackend) {

@@ -11,8 +11,11 @@ import type * as answers from './answers/index.ts'
  */
 export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
 
-/** A row of the table in `routes.ts`. */
-export interface ApiRoute {
+/** A row of the table in `routes.ts`. A row whose `rights` have `ring` must set `isCommand`. */
+export type ApiRoute = Route &
+  ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'ring'>[] })
+
+interface Route {
   /** One or two sentences for docs/api.md. */
   readonly summary: string
   /**
@@ -20,6 +23,11 @@ export interface ApiRoute {
    * and the agent forwards the request to that node.
    */
   readonly rights: readonly Caller[]
+  /**
+   * True if the route acts on this host, or answers with lines of its logs. Then only the agents in
+   * `cluster.allow_commands_from` may use it. A handler can also leave out the lines (`RequestSender`).
+   */
+  readonly isCommand?: boolean
   /** The parameters in the URL, made of the schemas in `params.ts`. Other parameters are ignored. */
   readonly query?: z.ZodObject
   /**

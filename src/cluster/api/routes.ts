@@ -63,17 +63,20 @@ export const ROUTES = {
   'GET /v1/version': {
     summary: 'Returns the version of the agent.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: false,
     answer: 'Version',
   },
   'GET /v1/status': {
     summary: 'Returns the state of this node, its services and its pools.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: true, // its reasons and alerts quote log lines
     answer: 'AgentStatus',
     answerBytesMax: 2 * MIB, // 1000 servers take 0.2 MB
   },
   'GET /v1/host': {
     summary: 'Measures what this host and its services use.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: false,
     answer: 'HostReport',
     answerBytesMax: 256 * KIB,
   },
@@ -103,6 +106,7 @@ export const ROUTES = {
   'GET /v1/logs': {
     summary: 'Returns lines that the services of this host have written.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: true,
     query: z.object({
       service: params.optionalText.describe('Default: all services.'),
       grep: params.optionalText.describe(
@@ -171,6 +175,7 @@ export const ROUTES = {
   'GET /v1/report': {
     summary: 'Returns all that the dashboard shows.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: true, // it quotes log lines
     query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
     answer: 'ReportMoment',
     answerBytesMax: 2 * MIB,
@@ -196,6 +201,7 @@ export const ROUTES = {
   'GET /v1/failures': {
     summary: 'Tells which requests have failed on all balancers.',
     rights: ['socket', 'viewer', 'operator', 'ring'], // as for the access log, which has the paths
+    isCommand: false,
     query: z.object({ range, pool: shownPool }),
     answer: 'FailureList',
     answerBytesMax: 64 * KIB,
@@ -271,6 +277,7 @@ export const ROUTES = {
   'GET /v1/own-drain': {
     summary: 'Tells how this balancer alone uses a server, and whether it could do without it.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({ server, pool }),
     answer: 'OwnDrain',
     isForBalancers: true,
@@ -279,6 +286,7 @@ export const ROUTES = {
     summary:
       'Stores a drain for the whole ring, unless too few servers would be left on this balancer. `POST /v1/drain` asks one balancer for this.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({
       server,
       pool,
@@ -301,6 +309,7 @@ export const ROUTES = {
   'GET /v1/addresses': {
     summary: 'Lists the shared addresses. A node that is not a balancer asks the balancers.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: false,
     answer: 'AddressList',
     answerBytesMax: 64 * KIB,
   },
@@ -308,6 +317,7 @@ export const ROUTES = {
     summary:
       'Hands over a shared address that this balancer holds. Does not wait for its open connections.',
     rights: ['socket', 'operator', 'ring'],
+    isCommand: true,
     query: z.object({
       address: params.text.describe('The address, as `GET /v1/addresses` writes it.'),
       to: params.filter.describe('The name of a balancer. Default: the healthiest other one.'),
@@ -350,6 +360,7 @@ export const ROUTES = {
   'POST /v1/restart': {
     summary: 'Begins to replace the running instances of a service of this host.',
     rights: ['socket', 'operator', 'ring'],
+    isCommand: true,
     query: z.object({
       service,
       user,
@@ -365,6 +376,7 @@ export const ROUTES = {
   'GET /v1/rollout': {
     summary: 'Tells how far the replacement of a service of this host is.',
     rights: ['socket', 'viewer', 'operator', 'ring'],
+    isCommand: true,
     query: z.object({ service }),
     answer: 'RolloutReport',
     answerBytesMax: 512 * KIB,
@@ -372,6 +384,7 @@ export const ROUTES = {
   'POST /v1/release': {
     summary: 'Starts the command `release` of a service.',
     rights: ['socket', 'ring'],
+    isCommand: true,
     query: z.object({ service, user }),
     answer: 'ReleaseBegun',
   },
@@ -384,6 +397,7 @@ export const ROUTES = {
   'GET /v1/release': {
     summary: 'Returns the state and the new output of a command `release`.',
     rights: ['socket', 'ring'],
+    isCommand: true,
     query: z.object({
       id: releaseId,
       after: params.wholeNumber().optional().describe('The number of first lines to leave out.'),
@@ -394,6 +408,7 @@ export const ROUTES = {
   'DELETE /v1/release': {
     summary: 'Stops a command `release`.',
     rights: ['socket', 'ring'],
+    isCommand: true,
     query: z.object({ id: releaseId }),
     answer: 'StopBegun',
   },
@@ -426,6 +441,7 @@ export const ROUTES = {
   'GET /v1/deploy': {
     summary: 'Returns the progress of a deploy. Only the agent that has started the deploy knows it.',
     rights: ['socket', 'ring'], // it has the output of the release, as `GET /v1/release` has
+    isCommand: true,
     query: z.object({
       service,
       id: params.optionalText.describe('Default: the newest deploy of the service.'),
@@ -451,6 +467,7 @@ export const ROUTES = {
   'POST /v1/deploy-step': {
     summary: 'Tells a host of a service with `scale` how far a deploy is.',
     rights: ['socket', 'ring'],
+    isCommand: true,
     query: z.object({
       service,
       deploy: deployNumber.describe('The number of the deploy.'),
@@ -465,6 +482,7 @@ export const ROUTES = {
   'POST /v1/deploy-progress': {
     summary: 'Tells a balancer how far a deploy is.',
     rights: ['socket', 'ring'],
+    isCommand: true,
     query: z
       .object({
         id: deployText.describe('A random text that tells two deploys of one service apart.'),
@@ -489,6 +507,7 @@ export const ROUTES = {
   'DELETE /v1/deploy': {
     summary: 'Stops the deploys of a service. The current hosts finish, and no other host begins.',
     rights: ['socket', 'operator', 'ring'],
+    isCommand: true,
     query: z.object({ service, user }),
     answer: 'StopBegun',
     audit: { command: ['restart', '--stop'], handlerRecords: 'begun' },
@@ -580,6 +599,7 @@ export const ROUTES = {
   'POST /v1/state': {
     summary: "Adds entries to the state that all hosts share, and returns all of this agent's entries.",
     rights: ['socket', 'ring'],
+    isCommand: false,
     body: z.object({
       digest: z.string().max(64).describe("The hash of the sender's entries."),
       // The length is checked first, because each wrong item takes time.
@@ -592,12 +612,14 @@ export const ROUTES = {
   'GET /v1/routes': {
     summary: "Returns this host's containers with labels, and the routes that they ask for.",
     rights: ['socket', 'ring'],
+    isCommand: false,
     answer: 'LabeledRouteList',
     answerBytesMax: MIB,
   },
   'GET /v1/facts': {
     summary: 'Returns the facts of this host, from which another agent makes alerts.',
     rights: ['socket', 'ring'],
+    isCommand: false, // the handler leaves out log lines
     query: z.object({
       what: params.subject.describe(
         'A name or an address, as for `GET /v1/why`. Default: all services.',
@@ -610,6 +632,7 @@ export const ROUTES = {
   'GET /v1/view': {
     summary: 'Returns the alerts of this balancer alone, and their impact on its users.',
     rights: ['socket', 'ring'],
+    isCommand: false, // the handler leaves out log lines
     query: z.object({
       changed: params.subject.describe('A balancer whose own view has changed. This one then asks it.'),
     }),
@@ -620,6 +643,7 @@ export const ROUTES = {
   'GET /v1/own-traffic': {
     summary: 'Returns one second of the traffic of this balancer alone, for the other balancers.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({
       ago: params
         .wholeNumber()
@@ -635,6 +659,7 @@ export const ROUTES = {
   'GET /v1/own-metrics': {
     summary: 'Returns the metrics and failed requests of this balancer alone, for other agents.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({
       range,
       pool: shownPool,
@@ -648,6 +673,7 @@ export const ROUTES = {
   'GET /v1/own-scale': {
     summary: "Returns this node's part of `GET /v1/scale`, for other agents.",
     rights: ['socket', 'ring'],
+    isCommand: false, // the handler leaves out log lines
     answer: 'OwnScale',
     answerBytesMax: 128 * KIB,
   },
@@ -655,6 +681,7 @@ export const ROUTES = {
     summary:
       "Measures the load of this host's replicas. Balancers ask every 2 s while there is traffic.",
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({
       service,
       withBacklog: params.flag.describe('Also looks into the listen queues, which takes longer.'),
@@ -664,6 +691,7 @@ export const ROUTES = {
   'POST /v1/counts': {
     summary: "Tells a balancer one second of another balancer's traffic in the pools with `scale`.",
     rights: ['socket', 'ring'],
+    isCommand: false,
     body: z.object({
       balancer: z.string().describe('The sender.'),
       pools: z.array(
@@ -687,6 +715,7 @@ export const ROUTES = {
     summary:
       'Counts the servers of each host that get requests. A host asks before it drains a surplus replica.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({ pool: poolName }),
     answer: 'ServersInTraffic',
     answerBytesMax: 128 * KIB,
@@ -697,6 +726,7 @@ export const ROUTES = {
     summary:
       'Tells whether this balancer finds that a server hangs or fails. Its host asks before it replaces it.',
     rights: ['socket', 'ring'],
+    isCommand: false,
     query: z.object({
       pool: poolName,
       host: params.text.describe('The name of a member.'),

@@ -207,6 +207,7 @@ function addRouteWithBody(): void {
   const route: ApiRoute = {
     summary: '',
     rights: ['socket', 'ring'],
+    isCommand: false,
     body: z.object({ hosts: z.array(z.string()) }),
     answer: 'Version',
   }

@@ -1,6 +1,16 @@
 import * as z from 'zod'
 import { type Address, parseHostPort } from '../../base/tools/index.ts'
-import { address, count, duration, flag, listOf, path, section, text } from '../../base/tools/schema.ts'
+import {
+  address,
+  count,
+  duration,
+  flag,
+  listOf,
+  networks,
+  path,
+  section,
+  text,
+} from '../../base/tools/schema.ts'
 import { isClusterName } from '../../gossip/joining/index.ts'
 
 const PEER_RULE = 'takes an address such as 10.0.0.2 or seed.example.org:7946'
@@ -69,6 +79,11 @@ export const cluster = section({
     .describe(
       'Only on balancers, and the same on all of them: guards the certificates and the account at their ' +
         'authority. It has the form of a ring key. With a new one, all certificates are ordered again.',
+    ),
+  allow_commands_from: networks
+    .optional()
+    .describe(
+      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](keys.md#limit-what-a-member-may-do)). Default: all members.",
     ),
   keyring: path
     .optional()

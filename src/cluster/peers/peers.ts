@@ -61,7 +61,7 @@ export async function startPeers(
   { clock, log, serf, ring, backend }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {
-  const { balancer_key: balancerKey } = cluster
+  const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
   const addressOf = (node: string) => {
     const member = serf.members().find(({ name }) => name === node)
@@ -88,7 +88,7 @@ export async function startPeers(
     // A real Serf agent has its own address. With port 0, the system has chosen the port of gossip.
     const gossip = cluster.engine === 'serf' ? serf.local() : cluster.bind
     const address = { ip: gossip.ip, port: portFor(gossip.port || serf.local().port) }
-    const deps = { log: componentLog(log, 'api'), balancerKey, backend, acceptStream }
+    const deps = { log: componentLog(log, 'api'), balancerKey, commandsFrom, backend, acceptStream }
     try {
       const isMember = (ip: string) =>
         serf.members().some(member => member.ip === ip && member.status === 'alive')

@@ -15,6 +15,7 @@ import {
   hasCode,
   limitConnections,
   messageOf,
+  networkTest,
   systemClock,
 } from '../../../base/tools/index.ts'
 import { agentAccess } from '../access.ts'
@@ -34,6 +35,8 @@ export interface RingKeys {
 interface PeerApiDeps extends ApiDeps {
   /** The balancer key. Only a client with this key may fetch certificates or open a stream. */
   readonly balancerKey?: Uint8Array | undefined
+  /** The setting `cluster.allow_commands_from`. */
+  readonly commandsFrom?: readonly string[] | undefined
   /**
    * Handles another agent's `openPeerStream`. Returns the function that takes over the stream, or
    * undefined to refuse the stream.
@@ -86,13 +89,15 @@ export async function startPeerApi(
       return secretOf(identity)?.psk ?? null
     },
   })
+  const mayCommand = networkTest(deps.commandsFrom)
   const closing = handleRequests(server, deps.log, async (request, response) => {
     const { socket } = response.req
     // The key may have been removed since the handshake. An honest agent connects again, with its new key.
     if (secretOf(identities.get(socket)) === undefined) return void socket.destroy()
-    const access = agentAccess(request, isBalancer(socket))
+    const ip = socket.remoteAddress ?? '?'
+    const signed = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
+    const access = agentAccess(signed, isBalancer(socket), deps.backend()?.node)
     if ('refusal' in access) return send(response, access.refusal)
-    const signed = withSender(request, socket.remoteAddress ?? '?')
     send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
   })
   server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {

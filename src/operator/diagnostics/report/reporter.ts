@@ -6,6 +6,7 @@ import type {
   ReportEvent,
   ReportJob,
   ReportMoment,
+  RequestSender,
   SharedAlert,
   Summary,
   TrafficHistory,
@@ -39,7 +40,7 @@ import { type Alert, codeOf, isStarting, nextStepOf } from '../alerts/alert.ts'
 import { alertsOf, sleepingPools } from '../alerts/alerts.ts'
 import { rateOf, type Sample } from '../../../balancer/metrics/index.ts'
 import { collectFacts } from '../why/collect.ts'
-import { SHARED_ALERTS_MAX } from '../why/own-facts.ts'
+import { SHARED_ALERTS_MAX, withoutSentence } from '../why/own-facts.ts'
 import { scaleReport } from '../why/scale.ts'
 import type { BalancerSource, Sources } from '../why/sources.ts'
 import { CHANGE_KINDS, Changes } from './changes.ts'
@@ -285,9 +286,12 @@ export class Reporter {
    * Answers `GET /v1/view`.
    * @param changed the name of a balancer whose own view has changed. That view is then fetched
    */
-  view(changed: string | undefined): BalancerView {
+  view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.follow(changed)
-    return toAnswer(this.#ownView(), this.#wallMs())
+    const view = toAnswer(this.#ownView(), this.#wallMs())
+    return isRestricted === true
+      ? { ...view, detail: '', alerts: view.alerts.map(withoutSentence) }
+      : view
   }
 
   wake(): void {

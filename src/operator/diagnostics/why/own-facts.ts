@@ -1,6 +1,7 @@
 /** Answers `GET /v1/facts`, with which another agent asks for the facts of this host. */
 import type { Handlers, SharedAlert } from '../../../cluster/api/index.ts'
 import { loadAnswerSchemas } from '../../../cluster/api/server.ts'
+import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
 import { fromRaised } from '../alerts/alert.ts'
 import { isWell } from '../alerts/facts.ts'
 import { toShared } from '../alerts/groups.ts'
@@ -20,9 +21,11 @@ const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
 /** The maximum number of errors that an agent sends to another agent. */
 export const SHARED_ALERTS_MAX = 100
 
-export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
+export function answerFacts(all: Sources): Handlers['GET /v1/facts'] {
   let probing = 0
-  return async ({ what, probe }) => {
+  return async ({ what, probe }, { isRestricted }) => {
+    const sources =
+      isRestricted === true ? { ...all, services: () => all.services().map(withoutOutput) } : all
     const mayProbe = probe === true && probing < PROBING_MAX
     if (mayProbe) probing++
     // A balancer tells its servers only if the question names some.
@@ -32,6 +35,8 @@ export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
         if (mayProbe) probing--
       },
     )
+    const alerts =
+      sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : []
     // Parsing drops the fields that only this agent needs.
     return (await loadAnswerSchemas()).HostFacts.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
@@ -42,8 +47,27 @@ export function answerFacts(sources: Sources): Handlers['GET /v1/facts'] {
       pools: pools.slice(0, LISTED_MAX.pools),
       environments: environmentsOf(sources).slice(0, LISTED_MAX.services),
       sinks: sources.ownSinks(),
-      alerts: sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : [],
+      alerts: isRestricted === true ? alerts.map(withoutSentence) : alerts,
     })
+  }
+}
+
+/** Replaces the sentence of an alert by its title, because a sentence can quote a log. */
+export function withoutSentence(alert: SharedAlert): SharedAlert {
+  return { ...alert, sentence: alert.title }
+}
+
+function withoutOutput(service: ServiceStatus): ServiceStatus {
+  const withoutLine = (given: ServiceReason) => {
+    const { line: _, ...reason } = given
+    return reason as ServiceReason
+  }
+  const { reason, failure } = service
+  return {
+    ...service,
+    lastLines: [],
+    reason: reason && withoutLine(reason),
+    failure: failure && { ...failure, lines: [], reason: withoutLine(failure.reason) },
   }
 }
 
