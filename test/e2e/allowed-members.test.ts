@@ -1,0 +1,205 @@
+/** `allow_servers` and `cluster.allow_commands_from`: a member gets nothing that is not meant for it. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, test } from 'vitest'
+import { get } from '../../lab/harness/get.ts'
+import { Hosts } from '../../lab/harness/hosts.ts'
+import {
+  askMany,
+  linesOf,
+  LONG_TIMEOUT_CHECK,
+  poolOf,
+  readyIn,
+  Tier,
+  type TierAgent,
+  untilReady,
+} from '../../lab/harness/tier.ts'
+import { eventually } from '../../lab/harness/wait.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
+
+const LONG = { tags: 'long' }
+
+function startBalancer(tier: Tier, pool: object, more: object = {}): TierAgent {
+  return tier.balancer({}, more, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, ...pool } } })
+}
+
+function writeAllowed({ directory }: TierAgent, ips: readonly string[]): void {
+  const path = join(directory, 'muster.yaml')
+  const config = JSON.parse(readFileSync(path, 'utf8'))
+  config.balancer.pools.web.allow_servers = ips
+  writeFileSync(path, JSON.stringify(config))
+}
+
+async function allow(tier: Tier, lb: TierAgent, ...hosts: number[]): Promise<void> {
+  writeAllowed(
+    lb,
+    hosts.map(host => tier.ip(host)),
+  )
+  await tier.ask(lb, 'apply')
+}
+
+function untilRefused(lb: TierAgent, names: readonly string[]) {
+  const refused = async () =>
+    ((await lb.status()).alerts ?? []).filter(({ code }) => code === 'server-not-allowed')
+  return eventually(refused, alerts =>
+    names.every(name => alerts.some(({ subject }) => subject === name)),
+  )
+}
+
+test('a member that the pool does not allow loses its sticky clients, and is named', async () => {
+  await using tier = await Tier.open()
+  const lb = startBalancer(tier, { sticky: 'cookie' }, { api: { traefik: {} } })
+  tier.backend('blog', 3)
+  await untilReady(lb, ['blog'])
+  const [cookie = ''] = String((await get(tier.site)).headers['set-cookie']).split(';')
+  const askWithCookie = async () =>
+    (await fetch(tier.site, { method: 'HEAD', headers: { cookie } })).headers.get('x-backend-name')
+  tier.backend('shop', 2)
+  await untilReady(lb, ['blog', 'shop'])
+  expect(await askWithCookie()).toBe('blog')
+
+  await allow(tier, lb, 2)
+  await untilReady(lb, ['shop'])
+  expect(await askWithCookie()).toBe('shop')
+  expect(await askMany(tier.site)).toEqual(['shop'])
+  await untilRefused(lb, ['blog'])
+  expect(await tier.ask(lb, 'why', 'blog').catch(String)).toContain('pools.web.allow_servers')
+  const forTraefik = await eventually(() => apiRequest(lb.socket, 'GET /v1/traefik', {}), Boolean)
+  expect(JSON.stringify(forTraefik).match(/http:[^"]+/g)).toEqual([`http://${tier.ip(2)}:3000`])
+
+  await allow(tier, lb, 2, 3)
+  await untilReady(lb, ['blog', 'shop'])
+})
+
+test(
+  'no stick table, list, restart, false name or false address brings a refused server back',
+  LONG,
+  async () => {
+    await using tier = await Tier.open()
+    const file = join(tier.directory, 'servers.json')
+    writeFileSync(file, JSON.stringify([{ targets: [`${tier.ip(5)}:3000`] }]))
+    let lb = startBalancer(tier, { sticky: 'source', from: { file, ring: true, loopback: true } })
+    tier.backend('blog', 3)
+    await untilReady(lb, ['blog'])
+    expect(await askMany(tier.site)).toEqual(['blog'])
+    const shop = tier.backend('shop', 2)
+    tier.web('listed', 5)
+    tier.web('plain', 4)
+    await tier.serf('plain', 4, [...tier.joinQuickly(), '-tag=role=backend'])
+    await eventually(
+      () => readyIn(lb),
+      ready => ready.length === 4,
+    )
+    expect(await askMany(tier.site)).toEqual(['blog'])
+
+    // The next agent finds the servers in HAProxy, and nobody claims that of `blog`.
+    await tier.signal('blog', 'KILL')
+    await tier.ask(lb, 'handover')
+    await lb.process.exited
+    writeAllowed(lb, [tier.ip(2)])
+    lb = tier.startAgain('lb', 1)
+    await untilReady(lb, ['shop'])
+    expect(await poolOf(lb)).toHaveLength(1)
+    expect(await askMany(tier.site)).toEqual(['shop'])
+    await untilRefused(lb, ['plain'])
+
+    // If a member claims an allowed address, its requests go to that address.
+    tier.web('claimer', 7)
+    await tier.serf('claimer', 7, [
+      ...tier.joinQuickly(),
+      `-advertise=${tier.gossip(2)}`,
+      '-tag=pool.web=3000',
+    ])
+    await eventually(
+      () => apiRequest(lb.socket, 'GET /v1/members'),
+      ({ members }) => members.some(({ name }) => name === 'claimer'),
+    )
+    expect(await askMany(tier.site)).toEqual(['shop'])
+
+    // A member with the name of an allowed one has its own address.
+    await tier.signal('shop', 'TERM')
+    await shop.process.exited
+    tier.backend('thief', 6, { node: { name: 'shop' } })
+    await untilRefused(lb, ['shop'])
+    expect(await poolOf(lb)).toEqual([])
+  },
+)
+
+test('a refused member does not count for replicas, and takes no part in a deploy', LONG, async () => {
+  await using tier = await Tier.open()
+  const lb = startBalancer(tier, { allow_servers: [tier.ip(2), tier.ip(3)] })
+  const releases = join(tier.directory, 'releases')
+  const start = (name: string, host: number, more: object = {}) => {
+    const { web } = tier.services(name, host) as { web: { env: object } }
+    const env = { ...web.env, PORT: undefined }
+    const release = `echo ${name} >>${releases}`
+    return tier.muster(name, host, {
+      cluster: { join: [tier.gossip(1)] },
+      services: { web: { ...web, env, port: 'auto', scale: 2, release, ...more } },
+    })
+  }
+  const hosts = [start('shop-1', 2), start('shop-2', 3)]
+  await untilReady(lb, ['shop-1', 'shop-2'])
+
+  // The first name would run `release`. The tags claim replicas, limits, and a deploy six days ahead.
+  start('a-blog', 4, { scale: 3 })
+  const took = Math.floor(Date.now() / 1_000) + 6 * 86_400
+  await tier.serf('liar', 5, [
+    ...tier.joinQuickly(),
+    '-tag=pool.web=',
+    `-tag=scale.web=a2b2n2r9f1t${took}@`,
+  ])
+  await tier.serf('worker', 6, [...tier.joinQuickly(), `-tag=scale.web=a5b5n5r9s1f1t${took}`])
+  await untilRefused(lb, ['a-blog'])
+  for (const agent of [lb, ...hosts])
+    await eventually(
+      () => agent.status(),
+      ({ members }) => members.alive === 6,
+    )
+
+  const output = await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '0s')
+  const report = await apiRequest(lb.socket, 'GET /v1/deploy', { service: 'web' })
+  expect(report.end).toBe('done')
+  expect(report.hosts.map(({ node }) => node).sort()).toEqual(['shop-1', 'shop-2'])
+  expect(output).toContain('a-blog')
+  expect(linesOf(releases)).toEqual(['shop-1'])
+  await untilReady(lb, ['shop-1', 'shop-2'])
+
+  await tier.ask(lb, 'scale', 'web', '4')
+  await eventually(
+    () => readyIn(lb),
+    ready => ready.length === 4,
+  )
+})
+
+test(
+  'only named addresses get logs, restarts and releases, and others get no log line',
+  LONG,
+  async () => {
+    await using tier = await Tier.open(await Hosts.open([1, 2, 3]))
+    const cluster = { join: [tier.gossip(1)], allow_commands_from: tier.ip(1) }
+    const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
+    const crashes = { command: 'echo error: hidden-line; exit 1', pool: 'web', port: 3001 }
+    const services = { ...tier.services('shop', 2), crashes }
+    tier.muster('shop', 2, { cluster, services })
+    const blog = tier.muster('blog', 3, { cluster })
+    const ask = async ({ socket }: TierAgent, endpoint: string, request: object) =>
+      JSON.stringify(await apiRequest(socket, endpoint as 'GET /v1/facts', request))
+    const hasLine = (answer: string) => answer.includes('hidden-line')
+    await eventually(() => ask(lb, 'GET /v1/logs', { node: 'shop' }), hasLine)
+    await eventually(() => ask(lb, 'GET /v1/facts', { node: 'shop' }), hasLine)
+    await eventually(() => ask(lb, 'GET /v1/view', {}), hasLine)
+
+    const facts = await eventually(() => ask(blog, 'GET /v1/facts', { node: 'shop' }), Boolean)
+    expect(facts).toContain('crashes')
+    expect(hasLine(facts)).toBe(false)
+    expect(hasLine(await ask(blog, 'GET /v1/view', { node: 'lb' }))).toBe(false)
+    expect(hasLine(await ask(blog, 'GET /v1/facts', { node: 'lb', what: 'web' }))).toBe(false)
+    for (const endpoint of ['GET /v1/logs', 'GET /v1/status', 'POST /v1/restart', 'POST /v1/release'])
+      await expect(ask(blog, endpoint, { node: 'shop', service: 'web' })).rejects.toMatchObject({
+        status: 403,
+        message: expect.stringContaining(`"${tier.ip(3)}" to cluster.allow_commands_from`),
+      })
+    await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '0s')
+  },
+)
