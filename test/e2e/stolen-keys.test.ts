@@ -156,7 +156,6 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   replaceInFile(lb, BALANCER, NEW_BALANCER)
   const [next] = await Promise.all([restart(tier, lb, 1), restart(tier, web, 2)])
 
-  await tier.ask(next, 'drain', 'thief', '--force', '--reason', 'theft')
   await untilReady(next, ['web-2'])
   await eventually(
     () => servedKey(tier, authority),
@@ -168,4 +167,23 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
   await expect(orderWith(BALANCER, authority)).rejects.toMatchObject({
     problem: { code: 'acme-challenge' },
   })
+})
+
+test('a drain outlasts a rotation of the key, and no new key', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  let lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
+  const drained = async () => (await apiRequest(lb.socket, 'GET /v1/drains', {})).drains.length
+  const web = tier.backend('web-2', 2, { cluster })
+  await untilReady(lb, ['web-2'])
+  await tier.ask(lb, 'drain', 'web-2', '--force')
+  await tier.ask(lb, 'keys', '--rotate')
+  const [, rotated = ''] = /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list')) ?? []
+  await tier.ask(web, 'handover') // so that it cannot send the drain again
+  await web.process.exited
+  replaceInFile(lb, RING, rotated)
+  lb = await restart(tier, lb, 1)
+  expect(await drained()).toBe(1)
+  replaceInFile(lb, rotated, NEW_RING)
+  lb = await restart(tier, lb, 1)
+  expect(await drained()).toBe(0)
 })
