@@ -175,7 +175,7 @@ test('a drain outlasts a rotation of the key, and no new key', { tags: 'long' },
   const drained = async () => (await apiRequest(lb.socket, 'GET /v1/drains', {})).drains.length
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
-  await tier.ask(lb, 'drain', 'web-2', '--force')
+  await tier.ask(lb, 'drain', 'web-2', '--force', '--reason', 'a test')
   await tier.ask(lb, 'keys', '--rotate')
   const [, rotated = ''] = /^(\S+) +\[2\/2\]$/m.exec(await tier.ask(lb, 'keys', '--list')) ?? []
   await tier.ask(web, 'handover') // so that it cannot send the drain again
