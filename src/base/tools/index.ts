@@ -96,6 +96,7 @@ export {
   uniqueHostName,
 } from './drivers/container.ts'
 export { runHook } from './drivers/hook.ts'
+export { hasProgram, runProgram } from './drivers/program.ts'
 export { type RunningScript, runScript, type ScriptCall, type ScriptResult } from './drivers/script.ts'
 export { StateFile } from './drivers/state-file.ts'
 export { readRegularFile } from './drivers/regular-file.ts'

@@ -17,6 +17,7 @@ import {
   section,
   settings,
   text,
+  network,
   orNull,
   unquotedPath,
 } from '../../../base/tools/schema.ts'

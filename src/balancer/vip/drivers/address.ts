@@ -1,5 +1,5 @@
 /** One shared address on this host. This class observes the kernel, and carries out what the election wants. */
-import { type Address, type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
+import { type Address, type Clock, hasProgram, type Log, messageOf } from '../../../base/tools/index.ts'
 import type { Keepalived } from './keepalived.ts'
 import * as network from './network.ts'
 import type { Election } from '../election.ts'
@@ -216,7 +216,7 @@ export class SharedAddress {
       if (table === undefined || this.#running.has('table')) return
       this.#dueAtMs.delete('table')
       return this.#start('table', 0, async () => {
-        if (network.hasProgram('nft')) await network.setTable(ip, undefined).catch(() => undefined)
+        if (hasProgram('nft')) await network.setTable(ip, undefined).catch(() => undefined)
         this.#table = undefined
       })
     }
@@ -254,8 +254,8 @@ export class SharedAddress {
     keepalived.followInterface(place.interface, index)
     const isKnownToLoad = this.#dueAtMs.has('check') && this.#obstacle === undefined
     if (!isIpv6(ip) && !network.ensureArpSettings()) this.#obstacle = 'arp-settings'
-    else if (!network.hasProgram('ss')) this.#obstacle = 'no-ss'
-    else if (!network.hasProgram('nft')) this.#obstacle = 'no-nft'
+    else if (!hasProgram('ss')) this.#obstacle = 'no-ss'
+    else if (!hasProgram('nft')) this.#obstacle = 'no-nft'
     else if (!isKnownToLoad && !(await network.canLoadTable(ip, place))) this.#obstacle = 'nft-refused'
     else
       this.#obstacle = (await network.boundPorts(ip)).some(port => isFrontend({ ip, port }))

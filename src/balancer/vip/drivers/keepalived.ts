@@ -10,6 +10,7 @@ import {
   identify,
   processIds,
   readRegularFile,
+  runProgram,
   signalGroup,
   signalProcess,
   systemProgram,
@@ -17,7 +18,6 @@ import {
 import { makeServiceSpec, type ServiceStatus, type Supervisor } from '../../../host/supervisor/index.ts'
 import { type VrrpInstance, keepalivedText, nameOf, priorityText } from '../files.ts'
 import type { AddressFacts } from '../view.ts'
-import { run } from './network.ts'
 import { writeNow } from './write-now.ts'
 
 export const OWNER = 'vip'
@@ -146,7 +146,7 @@ export class Keepalived {
     if (text === this.memory.text && existsSync(path)) return
     // keepalived ends at a file that it refuses, and leaves the address on the interface.
     writeNow(`${path}.next`, text)
-    await run('keepalived', '--config-test', '--use-file', `${path}.next`)
+    await runProgram('keepalived', '--config-test', '--use-file', `${path}.next`)
     writeNow(path, text)
     if (this.#isSupervised && !this.#reload()) return // it is starting, so the next pass tries again
     this.#noteInForce(text, instances)
@@ -263,7 +263,7 @@ export class Keepalived {
     if (this.#fifo !== undefined) return
     const path = this.#path('states.fifo')
     if (this.memory.pid === undefined) rmSync(path, { force: true })
-    if (!existsSync(path)) await run('mkfifo', '-m', '600', path)
+    if (!existsSync(path)) await runProgram('mkfifo', '-m', '600', path)
     const fd = openSync(path, constants.O_RDWR | constants.O_NONBLOCK)
     let rest = ''
     this.#fifo = new Socket({ fd, writable: false }).setEncoding('latin1').on('error', () => undefined)

@@ -1,15 +1,11 @@
 /** Reads and changes this host's network, with `ip`, `ss` and `nft`. */
-import { execFile } from 'node:child_process'
 import { createSocket } from 'node:dgram'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
-import { type Clock, sleep, systemProgram } from '../../../base/tools/index.ts'
+import { type Clock, runProgram, sleep } from '../../../base/tools/index.ts'
 import { hostPrefixOf, noTableText, tableOf, tableText } from '../files.ts'
 import { type HostAddress, isIpv6, type VipPlace } from '../place.ts'
 
-const COMMAND_MS_MAX = 10_000
-/** The most output that a command may print. That is about 600,000 lines of `ss`. */
-const OUTPUT_BYTES_MAX = 64 * 2 ** 20
 const NET_ADMIN = 1n << 12n
 const NET_RAW = 1n << 13n
 /**
@@ -22,27 +18,6 @@ const ARP_SETTINGS = { arp_ignore: ['1', '2'], arp_announce: ['2'] } as const
  */
 const NEIGHBOUR_WAITS_MS = [100, 400, 700]
 const DISCARD_PORT = 9
-
-/**
- * Runs a system program.
- * @returns its standard output
- * @throws an error with the first lines of its standard error
- */
-export function run(program: string, ...args: string[]): Promise<string> {
-  const options = { timeout: COMMAND_MS_MAX, maxBuffer: OUTPUT_BYTES_MAX, env: { LC_ALL: 'C' } }
-  return new Promise((resolve, reject) => {
-    execFile(systemProgram(program), args, options, (cause, stdout, stderr) => {
-      if (cause === null) return resolve(stdout)
-      const silence = cause.killed ? `it did not end within ${COMMAND_MS_MAX / 1000} s` : cause.message
-      const words = stderr.trim().split('\n').slice(0, 3).join('; ') || silence
-      reject(new Error(`${program}: ${words.slice(0, 300)}`, { cause }))
-    })
-  })
-}
-
-export function hasProgram(program: string): boolean {
-  return existsSync(systemProgram(program))
-}
 
 export function hasNetworkRights(): boolean {
   const bits = /^CapEff:\s*(\w+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1] ?? '0'
@@ -65,7 +40,7 @@ export function hostAddresses(): HostAddress[] {
  * changes when the interface is deleted and created again.
  */
 export async function indexOf(name: string): Promise<number | undefined> {
-  const line = await run('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
+  const line = await runProgram('ip', '-oneline', 'link', 'show', 'dev', name).catch(() => '')
   return Number.parseInt(line, 10) || undefined
 }
 
@@ -92,12 +67,12 @@ export function ensureArpSettings(): boolean {
  */
 export async function addToLoopback(ip: string): Promise<void> {
   const options = isIpv6(ip) ? ['nodad', 'preferred_lft', '0'] : ['scope', 'host']
-  await run('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', 'lo', ...options)
+  await runProgram('ip', 'address', 'replace', hostPrefixOf(ip), 'dev', 'lo', ...options)
 }
 
 /** Does nothing if the interface lacks the address. */
 export async function removeAddress(ip: string, from: string): Promise<void> {
-  await run('ip', 'address', 'flush', 'dev', from, 'to', hostPrefixOf(ip))
+  await runProgram('ip', 'address', 'flush', 'dev', from, 'to', hostPrefixOf(ip))
 }
 
 /**
@@ -110,13 +85,13 @@ export async function findOwner(
   clock: Clock,
 ): Promise<string | undefined> {
   const entry = ['to', ip, 'dev', place.interface]
-  await run('ip', 'neighbour', 'flush', ...entry)
+  await runProgram('ip', 'neighbour', 'flush', ...entry)
   const socket = createSocket(isIpv6(ip) ? 'udp6' : 'udp4').on('error', () => undefined)
   try {
     socket.send('', DISCARD_PORT, ip, () => undefined)
     for (const waitMs of NEIGHBOUR_WAITS_MS) {
       await sleep(clock, waitMs)
-      const mac = /lladdr (\S+)/.exec(await run('ip', 'neighbour', 'show', ...entry))?.[1]
+      const mac = /lladdr (\S+)/.exec(await runProgram('ip', 'neighbour', 'show', ...entry))?.[1]
       if (mac !== undefined) return mac
     }
     return undefined
@@ -177,7 +152,7 @@ export function resetConnections(ip: string): Promise<void> {
 export async function releaseAddress(ip: string): Promise<void> {
   await resetConnections(ip)
   // The address goes first. With it and without the table, this host would reset the connections of the former active balancer.
-  await succeeds(run('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
+  await succeeds(runProgram('ip', 'address', 'flush', 'to', hostPrefixOf(ip)))
   await succeeds(setTable(ip, undefined))
 }
 
@@ -186,20 +161,20 @@ export async function releaseAddress(ip: string): Promise<void> {
  * @param via where the table forwards packets to. Undefined deletes the table
  */
 export async function setTable(ip: string, via: VipPlace | undefined): Promise<void> {
-  await run('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
+  await runProgram('nft', via === undefined ? noTableText(ip) : tableText(ip, via))
 }
 
 export function hasTable(ip: string): Promise<boolean> {
-  return succeeds(run('nft', `list chain ${tableOf(ip)} first`))
+  return succeeds(runProgram('nft', `list chain ${tableOf(ip)} first`))
 }
 
 /** Checks whether the kernel would accept the address's nft table. Changes nothing. */
 export function canLoadTable(ip: string, via: VipPlace): Promise<boolean> {
-  return succeeds(run('nft', '--check', tableText(ip, via)))
+  return succeeds(runProgram('nft', '--check', tableText(ip, via)))
 }
 
 async function destroySockets(ip: string, state: string): Promise<void> {
-  await succeeds(run('ss', '-HKtn', 'state', state, 'src', `[${ip}]`))
+  await succeeds(runProgram('ss', '-HKtn', 'state', state, 'src', `[${ip}]`))
 }
 
 /**
@@ -208,7 +183,7 @@ async function destroySockets(ip: string, state: string): Promise<void> {
  */
 async function listSockets(ip: string, states: 'connected' | 'listening') {
   const filter = states === 'listening' ? ['-l'] : ['state', states]
-  const lines = (await run('ss', '-Htn', ...filter, 'src', `[${ip}]`)).split('\n')
+  const lines = (await runProgram('ss', '-Htn', ...filter, 'src', `[${ip}]`)).split('\n')
   return lines.flatMap(line => {
     const [state = '', , , local = '', peer] = line.trim().split(/\s+/)
     return peer === undefined

@@ -7,6 +7,7 @@ import * as z from 'zod'
 import {
   bootId,
   type Deps,
+  hasProgram,
   Listeners,
   messageOf,
   StateFile,
@@ -16,7 +17,7 @@ import {
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import { type AddressDeps, SharedAddress } from './address.ts'
 import { Keepalived, type KeepalivedDeps, keepalivedMemory, OWNER } from './keepalived.ts'
-import { hasNetworkRights, hasProgram, hostAddresses, releaseAddress } from './network.ts'
+import { hasNetworkRights, hostAddresses, releaseAddress } from './network.ts'
 import { type AskForReport, REPORT_WAIT_MS, ReportPoller } from './report-poller.ts'
 import { writeNow } from './write-now.ts'
 import { type Memory, memory } from '../election.ts'

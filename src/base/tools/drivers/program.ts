@@ -1,0 +1,28 @@
+import { execFile } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { systemProgram } from './account.ts'
+
+const COMMAND_MS_MAX = 10_000
+/** The most output that a command may print. That is about 600,000 lines of `ss`. */
+const OUTPUT_BYTES_MAX = 64 * 2 ** 20
+
+/**
+ * Runs a system program.
+ * @returns its standard output
+ * @throws an error with the first lines of its standard error
+ */
+export function runProgram(program: string, ...args: string[]): Promise<string> {
+  const options = { timeout: COMMAND_MS_MAX, maxBuffer: OUTPUT_BYTES_MAX, env: { LC_ALL: 'C' } }
+  return new Promise((resolve, reject) => {
+    execFile(systemProgram(program), args, options, (cause, stdout, stderr) => {
+      if (cause === null) return resolve(stdout)
+      const silence = cause.killed ? `it did not end within ${COMMAND_MS_MAX / 1000} s` : cause.message
+      const words = stderr.trim().split('\n').slice(0, 3).join('; ') || silence
+      reject(new Error(`${program}: ${words.slice(0, 300)}`, { cause }))
+    })
+  })
+}
+
+export function hasProgram(program: string): boolean {
+  return existsSync(systemProgram(program))
+}
