@@ -344,26 +344,30 @@ export class Decisions {
 
   /** Probes new servers. Also probes the servers of failed members, if HAProxy does not check them. */
   #updateProbes(): void {
-    const targets = new Map<string, ProbeTarget>()
+    const targets = new Map<string, ProbeTarget[]>()
     for (const { key, wanted, isProven, decision, liveness, uncheckedAddress } of this.table.all()) {
       const isEntering = decision.targetState === 'entering' && !isProven
       const addressIfFailed = liveness === 'failed' ? uncheckedAddress : undefined
       const address = isEntering ? wanted : addressIfFailed
       if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
-      targets.set(key, probeTargetOf(this.#layout.config.pools[wanted.pool], address.ip, address.port))
+      const { ip, port } = address
+      const check = probeTargetOf(this.#layout.config.pools[wanted.pool], ip, port)
+      // A check of another port does not show that the host's firewall lets this balancer in.
+      const needsOwnPort = wanted.state === 'ready' && check.port !== port
+      targets.set(key, needsOwnPort ? [check, { kind: 'tcp', ip, port }] : [check])
     }
     this.#prober.setTargets(targets)
   }
 
   #updateLivenessProbes(): void {
     if (this.#isStopped) return
-    const targets = new Map<string, ProbeTarget>()
+    const targets = new Map<string, ProbeTarget[]>()
     for (const key of this.table.outlierDetection.probed()) {
       const { wanted, observed } = this.table.byKey(key) ?? {}
       const settings = this.#layout.config.pools[wanted?.pool ?? '']
       if (wanted === undefined || settings === undefined) continue
       // A template can give the server another port.
-      targets.set(key, livenessProbeOf(settings, observed?.port ? observed : wanted))
+      targets.set(key, [livenessProbeOf(settings, observed?.port ? observed : wanted)])
     }
     this.#livenessProber.setTargets(targets)
   }
@@ -398,7 +402,8 @@ const PAUSE_MS = 1_000
 const RETRY_MS_MIN = 50
 
 interface ProbedServer {
-  readonly target: ProbeTarget
+  /** The server passes if all these probes pass. */
+  readonly probes: readonly ProbeTarget[]
   readonly abort: AbortController
   problem: string | undefined
 }
@@ -426,15 +431,15 @@ class Prober {
   }
 
   /** Probes these servers and no others. Probes of unchanged targets go on. */
-  setTargets(targets: ReadonlyMap<string, ProbeTarget>): void {
-    for (const [key, { abort, target }] of this.#servers) {
-      if (isDeepStrictEqual(target, targets.get(key))) continue
+  setTargets(targets: ReadonlyMap<string, readonly ProbeTarget[]>): void {
+    for (const [key, { abort, probes }] of this.#servers) {
+      if (isDeepStrictEqual(probes, targets.get(key))) continue
       abort.abort()
       this.#servers.delete(key)
     }
-    for (const [key, target] of targets) {
+    for (const [key, probes] of targets) {
       if (this.#servers.has(key)) continue
-      const server: ProbedServer = { target, abort: new AbortController(), problem: undefined }
+      const server: ProbedServer = { probes, abort: new AbortController(), problem: undefined }
       this.#servers.set(key, server)
       void this.#run(key, server)
     }
@@ -450,9 +455,11 @@ class Prober {
     let failures = 0
     while (!signal.aborted) {
       const options = { timeoutMs: this.#owner.timeoutMs, clock, signal }
-      const result = await this.#queue.run(async () =>
-        signal.aborted || !this.#owner.isNeeded(key) ? undefined : await probe(server.target, options),
-      )
+      const result = await this.#queue.run(async () => {
+        if (signal.aborted || !this.#owner.isNeeded(key)) return undefined
+        const results = await Promise.all(server.probes.map(target => probe(target, options)))
+        return results.find(({ problem }) => problem !== undefined) ?? results[0]
+      })
       if (signal.aborted) return
       server.problem = result?.problem
       const isGood = server.problem === undefined
