@@ -5,6 +5,9 @@ cluster:
   # encrypt: the ring key, the same on all hosts. To make one: muster keygen
   # balancer_key: another such key, only on balancers. It guards the certificates
 
+firewall:
+  enabled: true # only balancers and this host reach the services that have a pool
+
 services:
   web:
     command: node app.js

@@ -369,6 +369,7 @@ export interface MusterConfig {
   readonly balancer?: object
   readonly services?: object
   readonly services_dir?: string
+  readonly firewall?: object
   readonly docker?: object
   readonly log?: object
   readonly providers?: object

@@ -14,6 +14,7 @@ import { manageConfiguration, watchConfiguration } from './components/configurat
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
 import { callFailoverHook } from './components/failover-hook.ts'
+import { prepareFirewall, updateFirewall } from './components/firewall.ts'
 import {
   announceServices,
   createTags,
@@ -74,7 +75,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const eventLogWriter = await startEventLog(host)
   const dashboard = await listenForApiAndDashboard(host, eventLogWriter)
   await checkBalancer(host)
-  const supervisor = await superviseServices(host, eventLogWriter, shipping)
+  const firewall = await prepareFirewall(host)
+  const supervisor = await superviseServices(host, eventLogWriter, shipping, firewall)
   const tags = createTags(host, supervisor)
   const containers = await findContainers(host, tags)
 
@@ -105,6 +107,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
     overrides,
     shipping,
   })
+  updateFirewall(node, firewall, configuring)
   registerServices(node, { services, configuring })
   const drains = manageDrains(node, balancing, addresses)
   manageAddresses(node, addresses)

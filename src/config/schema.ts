@@ -14,6 +14,7 @@ import {
   settings,
   text,
 } from '../base/tools/schema.ts'
+import { firewall } from '../host/firewall/schema.ts'
 import { ship } from '../host/logs/schema.ts'
 import { hostPortOf } from '../host/supervisor/index.ts'
 import { service } from '../host/supervisor/schema.ts'
@@ -73,6 +74,9 @@ export const FileSchema = z.strictObject({
       'A directory with service directories of S6, such as `/etc/services.d`. Each becomes a service with its name. ' +
         'Settings in `services.NAME` are added ([containers.md](containers.md)).',
     ),
+  firewall: firewall.describe(
+    'Closes the ports of the servers that Muster runs ([services.md](services.md#who-can-connect)).',
+  ),
   docker: section({
     socket: path
       .prefault('/var/run/docker.sock')

@@ -1,6 +1,7 @@
 import { startApi } from '../../cluster/api/server.ts'
 import { componentLog, VERSION } from '../../base/tools/index.ts'
 import { assertTagsFit } from '../../host/announce/index.ts'
+import type { Firewall } from '../../host/firewall/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import { Dashboard } from '../dashboard.ts'
 import { claimDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
@@ -59,8 +60,9 @@ export async function superviseServices(
   host: HostContext,
   writer: EventLogWriter,
   { keptLines }: Shipping,
+  firewall: Firewall,
 ): Promise<Supervisor> {
-  const supervisor = await startServices(host.config, { ...host, keptLines }, host.scope)
+  const supervisor = await startServices(host.config, { ...host, keptLines, firewall }, host.scope)
   writer.followServices(supervisor, host.scope)
   return supervisor
 }

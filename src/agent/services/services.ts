@@ -24,6 +24,7 @@ import { LeavingServices } from '../../balancer/drain/index.ts'
 import { assertTagsFit, type NodeTags, untilStarted } from '../../host/announce/index.ts'
 import { balancersIn, traefikAgentsIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
+import type { Firewall } from '../../host/firewall/index.ts'
 import type { KeptLines } from '../../host/logs/index.ts'
 import {
   envFileChanges,
@@ -60,15 +61,18 @@ export async function startServices(
     readonly startupAbort: StartupAbort
     readonly printOutput: (line: string) => void
     readonly keptLines?: KeptLines
+    readonly firewall?: Firewall
   },
   scope: Scope,
 ): Promise<Supervisor> {
-  const { startupAbort } = deps
+  const { startupAbort, firewall } = deps
   const { signal, forceStop } = startupAbort
   const { state_dir, run_dir, docker } = config
   const paths = { stateDir: join(state_dir, 'services'), runDir: run_dir, dockerSocket: docker.socket }
   const log = logWithSentences(componentLog(deps.log, 'supervisor'))
-  const supervisor = await startSupervisor(paths, { ...deps, log }, signal)
+  const beforeStart = () => firewall?.update() // a port is closed before its process listens
+  const supervisor = await startSupervisor(paths, { ...deps, log, beforeStart }, signal)
+  if (firewall) firewall.sources.instances = () => supervisor.services().map(({ spec }) => spec)
   scope.defer(() => supervisor.detach())
   scope.defer(async () => {
     // Only has an effect after a failed start. Otherwise, `Agent` has stopped or detached the

@@ -172,6 +172,11 @@ test('the file names the network interface and not its address, unless --bind is
   expect(yamlFor('10.0.0.9')).toContain('bind: 10.0.0.9:7946')
 })
 
+test('a host that init has set up closes the ports of its servers', async () => {
+  await configure(BALANCER)
+  expect(written().firewall.enabled).toBe(true)
+})
+
 test('a balancer with --protocol h2 has a pool for gRPC', async () => {
   await configure({ ...BALANCER, protocol: 'h2' })
   expect(written().balancer?.pools['web']).toMatchObject({ protocol: 'h2' })

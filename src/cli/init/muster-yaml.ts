@@ -10,6 +10,7 @@ export function musterYaml(setup: Setup): string {
     '# What Muster does on this host. After a change: muster plan, then muster apply',
     ...(setup.name === undefined ? [] : [`node:\n  name: ${scalar(setup.name)}\n`]),
     clusterSection(setup),
+    'firewall:\n  enabled: true # only balancers and this host reach the services that have a pool\n',
     ...(setup.run === undefined ? [] : [serviceSection(setup, setup.run)]),
     ...(setup.balancer ? [setup.copy ? copiedSections(setup.copy) : balancerSection(setup)] : []),
   ]

@@ -31,7 +31,9 @@ import { type Difference, differenceFrom, type ManagedService } from '../steps.t
 import type { EndFile } from './end-file.ts'
 import { checkReadiness, untilPortIsFree } from './readiness.ts'
 
-interface ServiceDeps extends Deps {
+export interface ServiceDeps extends Deps {
+  /** Each start waits for this function. The instance has its port by then. */
+  readonly beforeStart?: () => Promise<void> | undefined
   readonly createRuntime: (events: RuntimeEvents) => Runtime
   readonly endFile: EndFile
   /** The newest specification, or undefined if the service is no longer wanted. */
@@ -388,6 +390,7 @@ export class Service implements ManagedService {
     if (this.spec.hasAutoPort === true) this.spec = { ...this.spec, port: freePort(this.#deps.random) }
     try {
       await this.#finishing
+      await this.#deps.beforeStart?.()
       if (this.state === 'quarantined') return
       if (this.state === 'stopping') throw new LaunchError('it was stopped before it started')
       await untilPortIsFree(this.spec, this.#deps.clock)

@@ -41,9 +41,9 @@ import {
 import { recordedOwners } from './process/process-runtime.ts'
 import { ReleaseRun } from './release-run.ts'
 import { makeDirectories, Runtimes, type SupervisorConfig } from './runtimes.ts'
-import { Service } from './service.ts'
+import { Service, type ServiceDeps } from './service.ts'
 
-type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'>
+type SupervisorDeps = Deps & Pick<RuntimeDeps, 'keptLines'> & Pick<ServiceDeps, 'beforeStart'>
 
 const CLEANUP_MS = 3_600_000
 const PULL_RETRY_MS = 5_000

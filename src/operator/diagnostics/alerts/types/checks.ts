@@ -154,7 +154,7 @@ function haproxyWords({ server }: ServerCase): string {
 function loopbackHint({ server, service }: ServerCase): string {
   const answersAtHome = service?.probe !== undefined && service.probe.problem === undefined
   return answersAtHome && server.probe?.failure === 'refused'
-    ? '; it answers only on its own host, so let it listen on 0.0.0.0'
+    ? '; it answers only on its own host, so let it listen on 0.0.0.0. If it does, firewall.allow on that host needs the address from which this balancer connects'
     : ''
 }
 

@@ -9,6 +9,7 @@ import { ROUTE_ALERTS, type RouteAlert } from '../../../../balancer/routes/sente
 import { SCALING_ALERTS, type ScalingAlert } from '../../../../replicas/autoscaler/sentences.ts'
 import type { SerfAlert } from '../../../../gossip/serf/index.ts'
 import { SERF_ALERTS } from '../../../../gossip/serf/sentences.ts'
+import { FIREWALL_ALERTS, type FirewallAlert } from '../../../../host/firewall/sentences.ts'
 import { type ServiceAlert, SUPERVISOR_ALERTS } from '../../../../host/supervisor/sentences.ts'
 import type { AddressProblem, HookFailure } from '../../../../balancer/vip/index.ts'
 import { ADDRESS_ALERTS } from '../../../../balancer/vip/sentences.ts'
@@ -18,6 +19,7 @@ export type ModuleAlert =
   | SerfAlert
   | RingAlert
   | ServiceAlert
+  | FirewallAlert
   | BalancerAlert
   | ConfigAlert
   | CertificateAlert
@@ -33,6 +35,7 @@ export const RAISED_ALERTS = {
   ...SERF_ALERTS,
   ...RING_ALERTS,
   ...SUPERVISOR_ALERTS,
+  ...FIREWALL_ALERTS,
   ...BALANCER_ALERTS,
   ...CONFIG_ALERTS,
   ...CERTIFICATE_ALERTS,

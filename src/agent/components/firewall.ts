@@ -1,0 +1,39 @@
+import { componentLog, Scope } from '../../base/tools/index.ts'
+import { Firewall } from '../../host/firewall/index.ts'
+import type { Configuring } from '../apply/configuring.ts'
+import type { HostContext, NodeContext } from './context.ts'
+
+/** Opens the firewall before the first service starts. It knows the balancers of the previous agent. */
+export function prepareFirewall(host: HostContext): Promise<Firewall> {
+  const { state_dir, run_dir, cluster, api, firewall } = host.config
+  const config = {
+    stateDir: state_dir,
+    runDir: run_dir,
+    forgetAfterMs: cluster.reconnect_timeout,
+    feedsTraefik: api.traefik !== undefined,
+  }
+  return Firewall.open(config, firewall, { ...host, log: componentLog(host.log, 'agent') })
+}
+
+/** Lets the firewall follow the ring and the configuration. A stop deletes its table; a handover does not. */
+export function updateFirewall(node: NodeContext, firewall: Firewall, configuring: Configuring): void {
+  const { serf, supervisor, components } = node
+  const { sources } = firewall
+  sources.settings = () => configuring.inForce.firewall
+  sources.members = () => serf.members().filter(({ name }) => name !== node.node)
+  const update = () => void firewall.update()
+  // This scope ends before the supervisor, which lists no services after its end.
+  const updates = node.scope.use(new Scope())
+  updates.run(signal => firewall.watch(signal))
+  updates.defer(serf.onChange(update))
+  updates.defer(supervisor.onChange(update))
+  updates.defer(supervisor.onConfigured(update))
+  components.add({
+    alerts: () => firewall.alerts(),
+    stop: async how => {
+      if (how === 'stop') sources.instances = () => []
+      await firewall.update()
+      await updates[Symbol.asyncDispose]()
+    },
+  })
+}

@@ -1,0 +1,36 @@
+/** The alerts about the ports of this host's servers, and their messages. */
+import { type AlertTypes, has, say } from '../../base/tools/index.ts'
+
+export type FirewallAlert =
+  /** The table cannot be loaded. */
+  | { readonly code: 'ports-open'; readonly problem: string }
+  /** The ports of these services stay open, because other systems send them requests. */
+  | { readonly code: 'ports-announced'; readonly services: readonly string[] }
+  /** The table has refused these private addresses. `allow` is the present setting. */
+  | {
+      readonly code: 'ports-refused'
+      readonly addresses: readonly string[]
+      readonly allow: readonly string[]
+    }
+
+export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
+  'ports-open': {
+    topic: 'host',
+    level: 'warning',
+    title: has('open ports'),
+    sentence: ({ problem }) =>
+      say`the ports of this host's servers are open to everybody, because Muster cannot load its nft table (${problem}). It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false`,
+  },
+  'ports-announced': {
+    topic: 'host',
+    level: 'intended',
+    sentence: ({ services }) =>
+      say`the ports of ${services} stay open to everybody, because this host announces them to other systems (register or api.traefik)`,
+  },
+  'ports-refused': {
+    topic: 'host',
+    level: 'notice',
+    sentence: ({ addresses, allow }) =>
+      say`${addresses} tried to connect to a server of this host, but only balancers may. To allow that, write this line under firewall in muster.yaml, and run muster apply: allow: ${JSON.stringify([allow, addresses].flat())}`,
+  },
+}
