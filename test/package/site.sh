@@ -36,6 +36,7 @@ printf '\n[%s s] visitor$ curl https://example.org/\n' $(($(date +%s) - start))
 curl -sSk https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
 curl -sS -m 10 --cacert "$SITE_FILES/root.crt" https://example.org/ | tee "$SITE_FILES/answer"
 [ "$(cat "$SITE_FILES/answer")" = hello ] || { say 'the site does NOT answer' && exit 1; }
+! curl -s -m 10 http://10.0.0.2:3000/ || { say "the application's port is OPEN" && exit 1; }
 
 # --- what people do next, under load -----------------------------------------------------------------------------------
 
@@ -60,6 +61,8 @@ under_load 10.0.0.1 web-1 "$restart"
 
 # --- a balancer that had a HAProxy before ------------------------------------------------------------------------------
 
+# That HAProxy is no member yet, so web-2 must let it in.
+"$on" web-2 "sed -i '/^firewall:/a\  allow: 10.0.0.4' /etc/muster/muster.yaml && muster apply"
 "$on" lb-2 'apt-get install -q -y /mnt/muster.deb >/dev/null && cat >/etc/haproxy/haproxy.cfg && systemctl restart haproxy' <<'END'
 global
   log stdout format raw local0
