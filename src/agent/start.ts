@@ -135,7 +135,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // Work in the background.
   await shipping.start(node, agent, balancing)
   joinRing(node, agent, balancing)
-  expelAbsentMembers(node, balancing, docker)
+  expelAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
   renewCertificates(node, balancer, configuring)

@@ -63,8 +63,10 @@ export async function runHostileMember(
 function startHost(tier: Tier, host: number): TierAgent {
   const name = `web-${host}`
   const { web } = tier.services(name, host) as { web: { env: object } }
+  // Any member may scale. Without a limit, the replicas would take the machine that is measured.
+  const scale = { min: 2, max: 4, max_per_host: 2 }
   const services = {
-    web: { ...web, env: { ...web.env, PORT: undefined }, port: 'auto', scale: { min: 2, max: 4 } },
+    web: { ...web, env: { ...web.env, PORT: undefined }, port: 'auto', scale },
   }
   return tier.muster(name, host, { cluster: { join: [tier.gossip(1)] }, services })
 }

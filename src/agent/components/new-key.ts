@@ -3,6 +3,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { poll, sleep } from '../../base/tools/index.ts'
 import type { DockerProvider } from '../../balancer/providers/index.ts'
+import type { Firewall } from '../../host/firewall/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -21,21 +22,29 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
 }
 
 /**
- * Takes out the servers and host names of members that have not come back with the new key. They cannot
- * go at the start, because the honest hosts get the key one after the other.
+ * Takes out the servers, host names and firewall entries of members that have not come back with the new
+ * key. They cannot go at the start, because the honest hosts get the key one after the other.
  */
 export function expelAbsentMembers(
   { isKeyNew, serf, clock, scope }: NodeContext,
-  balancing: Balancing | undefined,
-  docker: DockerProvider,
+  {
+    balancing,
+    docker,
+    firewall,
+  }: {
+    readonly balancing: Balancing | undefined
+    readonly docker: DockerProvider
+    readonly firewall: Firewall
+  },
 ): void {
-  if (!isKeyNew || balancing === undefined) return
+  if (!isKeyNew) return
   scope.run(async signal => {
-    // A balancer that stays alone may be the only host with a wrong key. It keeps its servers.
+    // A host that stays alone may be the only one with a wrong key. The site must go on then.
     await poll(async () => serf.members().length > 1, { pauseMs: 1_000, clock, signal })
     await sleep(clock, RETURN_MS, signal).catch(() => undefined) // the agent is stopping
     if (signal.aborted) return
-    balancing.expelAbsentMembers()
+    balancing?.expelAbsentMembers()
     docker.routes.forgetFormerHosts()
+    await firewall.forgetAbsentBalancers()
   })
 }

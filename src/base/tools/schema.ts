@@ -54,11 +54,6 @@ function parseAddress(written: string, defaultPort: number): Address | undefined
   return isIP(ip) === 0 ? undefined : { ip, port: parsed.port }
 }
 
-export const network = z.union(
-  [z.ipv4(), z.ipv6(), z.cidrv4(), z.cidrv6()],
-  'takes an address or a network, such as 10.0.0.0/8',
-)
-
 /**
  * The registry of all schemas whose values are paths. Relative paths start at the directory of the
  * configuration file.

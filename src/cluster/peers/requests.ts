@@ -41,7 +41,12 @@ const INVALID_BACKOFF = { minMs: 1_000, maxMs: 300_000 }
  * The most backoff pauses that are remembered, because a hostile member can invent any number of node
  * names. The oldest pause is forgotten first.
  */
-const PAUSES_MAX = 1_000
+const PAUSES_MAX = 10_000
+/**
+ * A member that is not reached is paused only if more than `free` have a pause, and then `msEach` for
+ * each further one. So invented members cause about 50 connections a second.
+ */
+const UNREACHED = { free: 50, msEach: 20 }
 
 export interface AskEachOptions<Answer> extends AskOptions {
   /**
@@ -177,18 +182,18 @@ function keyFor({ rights }: ApiRoute): 'ring' | 'balancer' {
   return rights.includes('ring') ? 'ring' : 'balancer'
 }
 
-/** Backs off from members that send invalid answers, so that they cannot use up this agent's time. */
+/** Backs off from members that send invalid answers or none, so that they cannot use up this agent's time. */
 class Pauses {
   readonly #clock: Clock
-  readonly #pauses = new Map<string, { count: number; untilMs: number; error: InvalidAnswerError }>()
+  /** `count` is the number of invalid answers in a row. The oldest pause comes first. */
+  readonly #pauses = new Map<string, { count: number; untilMs: number; error: Error }>()
 
   constructor(clock: Clock) {
     this.#clock = clock
   }
 
   /**
-   * Calls `ask`, unless the member `name` is paused after an invalid answer. In that case, throws the
-   * error of that answer again.
+   * Calls `ask`, unless the member `name` is paused. In that case, throws its last error again.
    */
   async guard(name: string, ask: () => Promise<unknown>): Promise<unknown> {
     const pause = this.#pauses.get(name)
@@ -198,15 +203,23 @@ class Pauses {
       this.#pauses.delete(name)
       return answer
     } catch (error) {
-      if (error instanceof InvalidAnswerError) this.#begin(name, pause?.count ?? 0, error)
+      const count = pause?.count ?? 0
+      if (error instanceof InvalidAnswerError)
+        this.#begin(name, count + 1, backoffMs(INVALID_BACKOFF, count), error)
+      else if (error instanceof PeerUnreachableError)
+        this.#begin(name, count, (this.#pauses.size - UNREACHED.free) * UNREACHED.msEach, error)
       throw error
     }
   }
 
-  #begin(name: string, earlierPauses: number, error: InvalidAnswerError): void {
-    const untilMs = this.#clock.nowMs() + backoffMs(INVALID_BACKOFF, earlierPauses)
+  #begin(name: string, count: number, pauseMs: number, error: Error): void {
+    const nowMs = this.#clock.nowMs()
+    for (const [other, { untilMs }] of this.#pauses) {
+      if (nowMs - untilMs < INVALID_BACKOFF.maxMs) break
+      this.#pauses.delete(other) // nobody asks that member any more
+    }
     this.#pauses.delete(name)
-    this.#pauses.set(name, { count: earlierPauses + 1, untilMs, error })
+    this.#pauses.set(name, { count, untilMs: nowMs + pauseMs, error })
     const [oldest = ''] = this.#pauses.keys()
     if (this.#pauses.size > PAUSES_MAX) this.#pauses.delete(oldest)
   }

@@ -1,5 +1,5 @@
 import type * as z from 'zod'
-import { flag, listOf, network, section } from '../../base/tools/schema.ts'
+import { flag, networks, section } from '../../base/tools/schema.ts'
 
 export const firewall = section({
   enabled: flag
@@ -7,7 +7,7 @@ export const firewall = section({
     .describe(
       'Only balancers and this host can connect to the services that have a `pool`. Needs nftables, and root. `muster init` writes `true`.',
     ),
-  allow: listOf('takes an address or a network', network)
+  allow: networks
     .prefault([])
     .describe('Other addresses or networks that can connect, such as those of Prometheus or Traefik.'),
 })

@@ -17,7 +17,6 @@ import {
   section,
   settings,
   text,
-  network,
   orNull,
   unquotedPath,
 } from '../../../base/tools/schema.ts'

@@ -96,6 +96,12 @@ export class Firewall {
     return this.#nextPass
   }
 
+  /** Stops letting in the balancers that only an earlier agent has seen. */
+  async forgetAbsentBalancers(): Promise<void> {
+    this.#balancers = []
+    await this.update()
+  }
+
   /** Repairs the table, and reads its refused addresses, until `signal` aborts. */
   async watch(signal: AbortSignal): Promise<void> {
     const check = async () => {
