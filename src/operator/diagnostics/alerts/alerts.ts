@@ -33,7 +33,7 @@ const ROUTINE: readonly Code[] = ['left', 'stands-by', 'replica-starting', 'pool
 export function alertsOf(facts: Facts): Alert[] {
   // Among alerts of one level, those about servers in traffic come last.
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
-  const ofPools = facts.pools.map(pool => poolAlert(facts, pool, cases))
+  const ofPools = poolAlerts(facts, facts.pools, cases)
   const isAboutAll = facts.searchTerm === undefined || isAboutNode(facts)
   return isAboutAll ? allAlerts(facts, ofPools, cases) : searchedAlerts(facts, ofPools, cases)
 }
@@ -41,7 +41,7 @@ export function alertsOf(facts: Facts): Alert[] {
 /** Lists the pools that are empty on purpose, or wait for the replica that a request has woken. */
 export function sleepingPools(facts: Facts): string[] {
   const empty = facts.scaled.length === 0 ? [] : facts.pools.filter(({ ready }) => ready === 0)
-  const alerts = empty.map(pool => poolAlert(facts, pool, makeCases(facts)))
+  const alerts = empty.length === 0 ? [] : poolAlerts(facts, empty, makeCases(facts))
   const asleep = alerts.filter(({ code }) => code === 'pool-asleep').map(({ subject }) => subject)
   return [...asleep, ...(facts.unusedPools ?? [])]
 }
@@ -212,8 +212,19 @@ function withAddresses(alerts: readonly Alert[], facts: Facts): readonly Alert[]
   return [...worstFirst([others, ...problems]), ...states]
 }
 
-function poolAlert(facts: Facts, pool: PoolFacts, cases: readonly Case[]): Alert {
-  const inPool = cases.filter(about => poolsOf(about).includes(pool.name))
+function poolAlerts(facts: Facts, pools: readonly PoolFacts[], cases: readonly Case[]): Alert[] {
+  const places = cases.flatMap(about => [...new Set(poolsOf(about))].map(pool => ({ pool, about })))
+  const byPool = groupBy(places, ({ pool }) => pool)
+  return pools.map(pool =>
+    poolAlert(
+      facts,
+      pool,
+      (byPool.get(pool.name) ?? []).map(({ about }) => about),
+    ),
+  )
+}
+
+function poolAlert(facts: Facts, pool: PoolFacts, inPool: readonly Case[]): Alert {
   const firstAlerts = inPool.map(about => caseAlerts(about).slice(0, 1))
   const notWell = worstFirst(firstAlerts).filter(alert => isAtLeast('intended', alert))
   // A pool is empty because of the server that has left it last.

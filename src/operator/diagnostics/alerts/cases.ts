@@ -70,11 +70,11 @@ export function makeCases(facts: Facts): Case[] {
   const labeledByServer = new Map(
     containers.map(labeled => [`${labeled.pool} ${labeled.address}`, labeled]),
   )
+  const membersByName = new Map(members.map(member => [member.name, member]))
   const used = new Set<unknown>()
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
     // A server's name, such as `web-2:3000`, can also be the whole name of a member.
-    const member =
-      members.find(({ name }) => name === server?.name) ?? members.find(({ name }) => name === node)
+    const member = membersByName.get(server?.name ?? node) ?? membersByName.get(node)
     used.add(member).add(service)
     const drain = findDrain(facts, server, member)
     const detection = facts.balancer?.detections.find(

@@ -1,5 +1,5 @@
 import type { HostFacts, HostServiceFacts } from '../../../cluster/api/index.ts'
-import { backoffMs, type Clock } from '../../../base/tools/index.ts'
+import { backoffMs, type Clock, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
@@ -23,6 +23,11 @@ const ASKED_MAX = 16
 const WELL_AGE_MS = { min: 5_000, perMember: 500 }
 /** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
+/**
+ * An answer above `usual` is kept only while all kept answers stay below `inAll`. A member can invent
+ * others, and can give each of them the largest answer.
+ */
+const KEPT_BYTES = { usual: 8 * 1024, inAll: 4 * 2 ** 20 }
 
 interface Known {
   /** The member's state when it was last asked, as JSON: its tags, and whether a server is down. */
@@ -31,7 +36,9 @@ interface Known {
   /** The number of questions so far. */
   readonly questions: number
   /** The last answer. It stays if the agent does not answer again. */
-  readonly answer?: { readonly facts: HostFacts; readonly atMs: number } | undefined
+  readonly answer?:
+    | { readonly facts: HostFacts; readonly atMs: number; readonly bytes: number }
+    | undefined
 }
 
 /**
@@ -159,8 +166,15 @@ export class OtherAgents {
     if (asked.length === 0 || !peers.canAsk('GET /v1/facts')) return []
     const onAnswer = (name: string, facts: HostFacts) => {
       const known = this.#known.get(name)
-      if (known !== undefined && askedAtMs >= (known.answer?.atMs ?? 0))
-        this.#known.set(name, { ...known, answer: { facts, atMs: askedAtMs } })
+      if (known === undefined || askedAtMs < (known.answer?.atMs ?? 0)) return
+      const bytes = JSON.stringify(facts).length
+      const others = [...this.#known.values()].flatMap(other =>
+        other === known ? [] : (other.answer ?? []),
+      )
+      const fits = bytes <= KEPT_BYTES.usual || sumOf(others, 'bytes') + bytes <= KEPT_BYTES.inAll
+      // Only a question with a search term asks for pools and servers.
+      const answer = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
+      this.#known.set(name, { ...known, answer: fits ? answer : undefined })
     }
     const names = asked.map(({ name }) => name)
     const { failures } = await peers.askEach(
