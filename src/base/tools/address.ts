@@ -1,5 +1,21 @@
 import { BlockList, isIP, isIPv6 } from 'node:net'
 
+/** The metadata services of clouds. They give the secrets of a machine to whoever asks from it. */
+const METADATA_ADDRESSES = [
+  '169.254.169.254', // most clouds
+  '169.254.170.2', // AWS ECS
+  '169.254.170.23', // AWS EKS
+  'fd00:ec2::254', // AWS
+  'fd00:ec2::23', // AWS EKS
+  'fd20:ce::254', // Google
+  '168.63.129.16', // Azure
+  '100.100.100.200', // Alibaba
+  '192.0.0.192', // Oracle
+  'fd00:c1::a9fe:a9fe', // Oracle
+  'fd00:a9fe:a9fe::1', // Akamai
+  'fd00:42::42', // Scaleway
+]
+
 /** An IP address as text, and a port. IPv6 addresses have no brackets. */
 export interface Address {
   readonly ip: string
@@ -14,6 +30,11 @@ export function formatAddress(address: Address): string {
 
 export function isLoopback(ip: string): boolean {
   return /^127\.|^::1$/.test(ip)
+}
+
+/** True for the address of a cloud's metadata service, in any spelling. */
+export function isMetadataAddress(ip: string): boolean {
+  return METADATA_ADDRESSES.includes(ip.includes(':') ? (canonicalIp(ip) ?? ip) : ip)
 }
 
 /** True for the private IPv4 addresses of RFC 1918 and RFC 6598. */

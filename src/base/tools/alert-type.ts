@@ -2,7 +2,6 @@
  * Describes an alert. The module that raises an alert owns its type; `diagnostics` makes one list of all
  * alerts.
  */
-import { say } from './sentences.ts'
 
 /**
  * The levels of alerts, the lowest first. Each view shows one level and all above it:
@@ -106,7 +105,6 @@ export type Words = string | readonly [singular: string, plural: string]
 export type Advice = readonly [text: string, command?: string]
 
 export const DOCTOR = 'muster doctor'
-const SHELL_WORD = /^\w[\w@:./-]*$/
 
 export const NO_ANSWER: Title = {
   present: ['does not answer', 'do not answer'],
@@ -145,17 +143,4 @@ export function has(what: string): Title {
 /** Puts `Pool` before the names in a title. */
 export function ofPool(title: Title): Title {
   return { ...title, prefix: ['Pool', 'Pools'] }
-}
-
-/**
- * A template tag that builds a shell command for people to copy. It checks the inserted words, because
- * names can come from untrusted peers.
- * @returns `muster doctor` instead if a word is missing, or is not safe for a shell
- */
-export function shell(
-  parts: TemplateStringsArray,
-  ...words: readonly (string | number | undefined)[]
-): string {
-  const isSafe = words.every(word => word !== undefined && SHELL_WORD.test(String(word)))
-  return isSafe ? say(parts, ...words) : DOCTOR
 }

@@ -1,6 +1,12 @@
 /** Formats values for people. This file imports nothing, so the dashboard uses it, too. */
 
 const QUOTE_LENGTH_MAX = 160
+const AGENT_QUOTE_LENGTH_MAX = 1_000
+/**
+ * Matches a word that quotes do not make safe: an option, a word with a control character, and a word so
+ * long that a sentence may cut it. An apostrophe needs a backslash, which a log in JSON would double.
+ */
+const UNQUOTABLE = /^-|['\p{C}\p{Zl}\p{Zp}]|.{256}/u
 const MIB = 2 ** 20
 
 /**
@@ -36,6 +42,12 @@ export function quoteLine(text: string | undefined): string | undefined {
   return line === '' ? undefined : JSON.stringify(shorten(line, QUOTE_LENGTH_MAX))
 }
 
+/** Marks a text as the words of another agent, so that nobody takes it for this agent's advice. */
+export function quoteAgent(node: string, text: string): string {
+  const line = toOneLine(text.replace(/\p{C}/gu, ' ').replace(/[«»]/g, '"'))
+  return `«${shorten(line, AGENT_QUOTE_LENGTH_MAX)}» (says ${node})`
+}
+
 /** Replaces each run of white space by one space. */
 export function toOneLine(text: string): string {
   return text.replace(/\s+/g, ' ').trim()
@@ -52,6 +64,22 @@ export function formatBytes(bytes: number): string {
   if (bytes < MIB) return `${Math.round(bytes / 1024)} KiB`
   const mib = bytes / MIB
   return mib < 1000 ? `${Math.round(mib)} MiB` : `${(mib / 1024).toFixed(mib < 10_240 ? 1 : 0)} GiB`
+}
+
+/**
+ * The template tag for each command that people may copy into a shell. It quotes a value if that is
+ * needed, and makes several words of a list. A value that is missing or unsafe becomes `NAME`.
+ * `test/repository/commands.test.ts` refuses all other ways to put a value into a command.
+ */
+export function shell(
+  parts: TemplateStringsArray,
+  ...values: readonly (string | number | readonly string[] | undefined)[]
+): string {
+  const wordOf = (value: unknown) => {
+    const word = Number.isFinite(value) ? String(value) : value
+    return typeof word === 'string' && !UNQUOTABLE.test(word) ? shellQuote(word) : 'NAME'
+  }
+  return String.raw({ raw: parts }, ...values.map(value => [value].flat().map(wordOf).join(' ')))
 }
 
 /** Quotes a word, if that is needed, so that a shell leaves it as it is. */

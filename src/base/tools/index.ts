@@ -6,6 +6,7 @@ export {
   ipFromBytes,
   ipToBytes,
   isLoopback,
+  isMetadataAddress,
   isPrivate,
   networkTest,
   parseHostPort,
@@ -25,7 +26,6 @@ export {
   OF_POOL,
   ofPool,
   type ProvenImpact,
-  shell,
   type Title,
   type Topic,
   UNWRITABLE_DISK,
@@ -43,7 +43,9 @@ export {
   formatAge,
   formatBytes,
   formatCount,
+  quoteAgent,
   quoteLine,
+  shell,
   shellQuote,
   shorten,
   toOneLine,
@@ -54,6 +56,7 @@ export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { hintFor, nearest } from './nearest.ts'
 export { poll } from './poll.ts'
+export { Quota } from './quota.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
 export { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './replica-limits.ts'
 export { age, count, ifKnown, joinNames, MISSING, say, share, size, utc } from './sentences.ts'

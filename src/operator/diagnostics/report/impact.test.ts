@@ -430,7 +430,7 @@ test('the advised command never has a name that a shell would run', () => {
   const commandFor = (name: string) =>
     nextStepOf(makeAlert('outlier', { facts: FACTS, name, server: SERVER })).command
   expect(commandFor('web-2')).toBe('muster why web-2')
-  expect(commandFor('a;reboot')).toBe('muster doctor')
+  expect(commandFor('a;reboot')).toBe("muster why 'a;reboot'")
 })
 
 test("another balancer's words cannot put a terminal's code into the summary", () => {
