@@ -156,7 +156,7 @@ export interface CheckEntry {
   readonly why?: RecordedReason
 }
 
-/** Something happened to the agent. `gap`: the event log could not be written for some time. */
+/** Something happened to the agent. `gap`: records could not be written, or were too many. */
 export interface AgentEntry {
   readonly kind: 'agent'
   readonly event: 'started' | 'stopped' | 'handed over' | 'gap'

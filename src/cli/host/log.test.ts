@@ -41,3 +41,16 @@ test('a listener gets each line once, until it is removed', () => {
   log.debug({}, 'two')
   expect(heard).toEqual([expect.stringMatching(/\[DEBUG\] agent: one$/)])
 })
+
+test('a flood of warnings is cut, and errors and the output of services are still printed', () => {
+  const { log, printed } = logged('json')
+  let bytes = 0
+  for (let i = 0; i < 2_000; i++) {
+    log.warn({ member: 'x'.repeat(10_000) }, 'refused')
+    bytes += printed().length
+  }
+  expect(bytes).toBeLessThan(5 * 2 ** 20)
+  log.error({}, 'broken')
+  log.child({ service: 'web' }).info({}, 'hello')
+  expect(printed()).toMatch(/broken.*\n.*hello/)
+})

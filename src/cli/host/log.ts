@@ -1,6 +1,6 @@
 import pino from 'pino'
 import type { AgentConfig } from '../../config/index.ts'
-import { hideSecretsInJson, type Log } from '../../base/tools/index.ts'
+import { hideSecretsInJson, type Log, Quota, systemClock } from '../../base/tools/index.ts'
 import type { LogLine } from '../../host/logs/index.ts'
 import { localIso } from '../output/local-time.ts'
 import type { LogOutput } from '../serf/console.ts'
@@ -29,6 +29,9 @@ const SEVERITIES: Readonly<Record<number, number>> = { 10: 7, 20: 7, 30: 6, 40: 
  */
 const SERVICE_OUTPUT = /^\{"level":[23]0,"time":\d+,"service":"[^"]*","msg":/
 const FIRST_LINES_MAX = 16
+/** The limit for the agent's own lines of one level. Without it, a member's packets could fill the disk. */
+const LEVEL_QUOTA = { bytes: 4 * 2 ** 20, perMs: 6 * 3_600_000 }
+const LEFT_OUT = 'the agent has logged too much; lines are left out, but muster monitor shows them'
 
 /**
  * Makes the logger of the process. Writes one line for each record to standard error, as JSON
@@ -48,13 +51,21 @@ export function createLog(
   let onOwnRecord: ((record: string) => void) | undefined = record => {
     if (firstRecords.push(record) === FIRST_LINES_MAX) onOwnRecord = undefined
   }
+  const quota = new Quota(systemClock, LEVEL_QUOTA, (level, count) =>
+    logger.warn({ of: level, count }, LEFT_OUT),
+  )
+  const isAllowed = (level: number, record: string) =>
+    level < 30 || // an operator has asked for the level `debug`
+    SERVICE_OUTPUT.test(record) ||
+    record.endsWith(`"msg":"${LEFT_OUT}"}\n`) ||
+    quota.take(pino.levels.labels[level] ?? '', record.length)
   const destination = {
     [Symbol.for('pino.metadata')]: true, // pino then sets `lastLevel` before each `write`
     lastLevel: 0,
     write(written: string) {
       const record = `${hideSecretsInJson(written.trimEnd())}\n`
       lines.add(record)
-      if (this.lastLevel < minimumLevel) return
+      if (this.lastLevel < minimumLevel || !isAllowed(this.lastLevel, record)) return
       output.write(config.format === 'text' ? `${formatRecord(record)}\n` : record)
       writeToSyslog?.(this.lastLevel, record)
       if (onOwnRecord !== undefined && !SERVICE_OUTPUT.test(record)) onOwnRecord(record)
@@ -70,7 +81,8 @@ export function createLog(
     for (const record of firstRecords.splice(0)) onOwnRecord(record)
     return () => void (onOwnRecord = undefined)
   }
-  return Object.assign(pino(options, destination) as unknown as Log, { lines, setLevel, onOwnLine })
+  const logger = pino(options, destination) as unknown as Log
+  return Object.assign(logger, { lines, setLevel, onOwnLine })
 }
 
 function ownLineOf(json: string): Required<LogLine> {

@@ -231,7 +231,7 @@ test('the event log stays below its size limit, drops the oldest records, and st
   eventLog.append(receipt(change('1', 'ready')))
   const sizes: number[] = []
   for (let i = 0; i < 9000; i++) {
-    clock.advance(10)
+    clock.advance(3_600_000) // slowly enough for the share of one kind
     eventLog.append(guard(`${i} ${'x'.repeat(200)}`))
     if (i % 100 === 0) await eventLog.flush()
     if (i % 500 === 0) sizes.push(onDisk())
@@ -257,6 +257,7 @@ test('a segment with a damaged snapshot is read together with the previous one',
   const filled = async () => {
     const segments = readdirSync(directory).length
     while (readdirSync(directory).length === segments) {
+      clock.advance(3_600_000)
       eventLog.append(guard('x'.repeat(900)))
       await eventLog.flush()
     }
@@ -409,8 +410,11 @@ test('a receipt with too many changes for one record is split, and no change is 
 
 test('a page has a limited size and says whether there are more records, and the next page continues without a gap', async () => {
   const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
-  for (let i = 0; i < 2500; i++) eventLog.append(guard(`${i}`))
-  await eventLog.flush()
+  for (let i = 0; i < 2500; i++) {
+    clock.advance(3_600_000)
+    eventLog.append(guard(`${i}`))
+    if (i % 100 === 99) await eventLog.flush()
+  }
   const newest = await eventLog.read({ limit: 100 })
   expect([whats(newest)[0], whats(newest).at(-1), newest.more]).toEqual(['2400', '2499', true])
   const older = await eventLog.read({ limit: 100, before: newest.records[0]?.index as number })
@@ -468,4 +472,21 @@ test('a directory that was deleted is created again, and the event log still kno
   eventLog.append(guard('two'))
   expect(whats(await eventLog.read({ kinds: ['guard'] }))).toEqual(['two'])
   expect(await statesAt(eventLog, clock.wallMs())).toEqual(['web-1 ready'])
+})
+
+test('a flood of one kind leaves older records, other kinds and the pools, and is told as a gap', async () => {
+  const eventLog = await eventLogIn({}, { maxBytes: 1 << 20 })
+  eventLog.append(guard('old'))
+  for (let i = 0; i < 5000; i++) eventLog.append(receipt(change('1', i < 4999 ? 'ready' : 'drain')))
+  eventLog.append(guard('new'))
+  await eventLog.flush()
+  clock.advance(60_000)
+  expect(whats(await eventLog.read({ kinds: ['guard'] }))).toEqual(['old', 'new'])
+  expect(eventLog.pools()).toMatchObject([{ state: 'drain' }])
+  const kept = await eventLog.read({ kinds: ['receipt'], limit: 1000 })
+  const gaps = await eventLog.read({ kinds: ['agent'] })
+  expect(gaps.records).toMatchObject([{ event: 'gap', missing: 5000 - kept.records.length }])
+  clock.advance(3_600_000)
+  const index = eventLog.append(receipt(change('1', 'ready')))
+  expect((await eventLog.read({ limit: 1 })).records).toMatchObject([{ index }])
 })

@@ -5,6 +5,7 @@ import {
   Listeners,
   type Log,
   messageOf,
+  Quota,
   sumOf,
   type Timer,
   withoutSecrets,
@@ -47,6 +48,12 @@ const WAIT_MS_MAX = 1_000
  * but clients may already know their indexes, so new records must not get the same ones.
  */
 const RESTART_SKIP = 10_000
+/**
+ * The share of the event log that one kind of record may fill at once, and again in each day. A member
+ * can cause records of all kinds but `agent`. Even a flood of these ten kinds needs a day to fill the log.
+ */
+const KIND_SHARE = 1 / 20
+const DAY_MS = 86_400_000
 
 /** A time during which the event log cannot be written. The records of this time are lost. */
 interface Gap {
@@ -74,6 +81,7 @@ export class EventLog implements AsyncDisposable {
   readonly #directory: string
   readonly #deps: EventLogDeps
   readonly #writer: SegmentWriter
+  readonly #quota: Quota
   /** The servers of all pools. Each record is applied when it leaves the queue. */
   #pools = new Pools()
   /** Time of the last record that was applied to `#pools`, or 0. */
@@ -97,6 +105,11 @@ export class EventLog implements AsyncDisposable {
     this.#deps = deps
     this.listeners = new Listeners('event-log', deps.log)
     this.#writer = new SegmentWriter(config, deps.open ?? openFile)
+    const limit = { bytes: config.maxBytes * KIND_SHARE, perMs: DAY_MS }
+    this.#quota = new Quota(deps.clock, limit, (kind, missing) => {
+      const reason = `too many records of the kind ${kind}; they are left out, so that older records stay`
+      this.append({ kind: 'agent', event: 'gap', missing, reason })
+    })
   }
 
   /** A sentence that says why the event log cannot be written. Undefined while writing works. */
@@ -190,12 +203,14 @@ export class EventLog implements AsyncDisposable {
 
   async close(): Promise<void> {
     if (this.#isClosed) return
+    this.#quota.report()
     this.#isClosed = true
     await this.#waitBriefly(this.#close())
   }
 
   async #close(): Promise<void> {
     await this.flush()
+    this.#quota.report() // only ends its timer
     this.#retryPause?.cancel()
     this.#syncTimer?.cancel()
     await this.#syncing
@@ -250,8 +265,10 @@ export class EventLog implements AsyncDisposable {
     try {
       const first = this.#queue[0] as QueuedRecord
       if (this.#writer.needsNewSegment(first.line.length)) await this.#startSegment(first.record.index)
-      batch = this.#takeBatch()
-      if (batch.length === 0) return // the queue was dropped while the segment was started
+      batch = this.#takeBatch().filter(
+        ({ record: { kind }, line }) => kind === 'agent' || this.#quota.take(kind, line.length),
+      )
+      if (batch.length === 0) return // the queue can also be dropped while the segment is started
       const times = batch.map(({ record }) => record.at)
       const bytes = Buffer.concat(batch.map(({ line }) => line))
       await this.#writer.append(bytes, Math.min(...times), Math.max(...times))
