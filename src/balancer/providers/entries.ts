@@ -1,6 +1,6 @@
 /** Turns the entries of a registry into servers. Pure. */
 import { isIP } from 'node:net'
-import { canonicalIp, formatAddress, quoteLine } from '../../base/tools/index.ts'
+import { canonicalIp, formatAddress, isMetadataAddress, quoteLine } from '../../base/tools/index.ts'
 import { SERVER_NAME, type WantedServer } from '../pool/index.ts'
 import type { Entry } from './registry.ts'
 
@@ -64,8 +64,8 @@ function toServer(entry: Entry, context: EntryContext): WantedServer | string {
   if (found.ip === undefined) return `has no address for ${host} (${found.failure ?? 'no answer yet'})`
   const ip = isIP(found.ip) === 4 ? found.ip : canonicalIp(found.ip)
   if (ip === '0.0.0.0' || ip === '::') return `has ${ip}, which is not the address of one host`
-  // The clouds have the secrets of a machine at 169.254.169.254.
   if (ip === undefined || /^fe[89ab].:|^169\.254\./.test(ip)) return 'has a link-local address'
+  if (isMetadataAddress(ip)) return `has ${ip}, the address of a cloud's metadata service`
   const shortHost = isName && SERVER_NAME.test(`${host}:${port}`) ? host : ip
   // The last characters tell the replicas apart.
   const given = entry.name

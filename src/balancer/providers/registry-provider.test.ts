@@ -109,3 +109,8 @@ test('short names are searched as resolv.conf says', () => {
   ])
   expect(searchNames('web', 'domain lan')).toEqual(['web.lan', 'web'])
 })
+
+test("a cloud's metadata address is refused in each spelling", () => {
+  const spellings = ['FD00:EC2:0::254', '100.100.100.200', '::ffff:6464:64c8', '::ffff:169.254.169.254']
+  expect(serversOf(...spellings.map(host => entry(1, { host })))).toEqual([])
+})

@@ -1,6 +1,12 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { ENDPOINTS_PER_MEMBER_MAX, formatPoolTag, isHostLocal, readEndpoints } from './endpoints.ts'
+import {
+  ENDPOINTS_PER_MEMBER_MAX,
+  formatPoolTag,
+  isHostLocal,
+  isServerAddress,
+  readEndpoints,
+} from './endpoints.ts'
 import { poolTag } from './tags.ts'
 
 const read = (tags: Record<string, string>) => readEndpoints(tags, 'web')
@@ -109,4 +115,10 @@ test('loopback and link-local addresses are recognised', () => {
     expect(isHostLocal(ip)).toBe(true)
   for (const ip of ['10.0.0.1', '192.168.1.1', '2001:db8::1', 'fd00::1'])
     expect(isHostLocal(ip)).toBe(false)
+})
+
+test("a cloud's metadata address is no server, even for a balancer with a link-local address", () => {
+  for (const ip of ['169.254.169.254', 'fd00:ec2::254', '100.100.100.200', '::ffff:100.100.100.200'])
+    expect(isServerAddress(ip, '169.254.0.1')).toBe(false)
+  expect(isServerAddress('169.254.0.2', '169.254.0.1')).toBe(true)
 })

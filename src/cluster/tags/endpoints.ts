@@ -10,6 +10,7 @@
  *
  * If a member has both forms, only Muster's form is read. The plain tags are left to other software.
  */
+import { isMetadataAddress } from '../../base/tools/index.ts'
 import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
@@ -108,6 +109,11 @@ export function shortenPoolTag(value: string): string {
   const texts = value.split('+')
   const single = texts.findLastIndex(text => !text.includes('-'))
   return texts.toSpliced(single, 1).join('+') // -1 is the last range
+}
+
+/** True if a balancer at `ownIp` may send requests to a member's address. */
+export function isServerAddress(ip: string, ownIp: string): boolean {
+  return !isMetadataAddress(ip) && (!isHostLocal(ip) || isHostLocal(ownIp))
 }
 
 /** True for loopback, link-local and wildcard addresses, which other hosts cannot use. */

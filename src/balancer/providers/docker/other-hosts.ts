@@ -1,6 +1,6 @@
 import * as z from 'zod'
 import { Listeners, type Log, messageOf, StateFile } from '../../../base/tools/index.ts'
-import { isHostLocal } from '../../../cluster/tags/index.ts'
+import { isServerAddress } from '../../../cluster/tags/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { HostContainers, type MemberContainers } from '../../routes/index.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'
@@ -81,9 +81,8 @@ export class OtherHosts {
 
   /** Returns the servers that did not fit into the tags of their members. */
   servers(): WantedServer[] {
-    const isReachable = (ip: string) => !isHostLocal(ip) || isHostLocal(this.#serf.local().ip)
     return this.#members().flatMap(({ member: { name, ip, status }, told }) =>
-      (isReachable(ip) ? told.unannounced : []).map(server => ({
+      (isServerAddress(ip, this.#serf.local().ip) ? told.unannounced : []).map(server => ({
         name: `${name}:${server.port}`,
         host: name,
         ip,

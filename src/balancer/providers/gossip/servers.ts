@@ -4,7 +4,7 @@ import type { BalancerSettings } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
   type Endpoint,
-  isHostLocal,
+  isServerAddress,
   readEndpoints,
   serverName,
   localReplicasIn,
@@ -133,7 +133,7 @@ export class ServerView {
     const { endpoints, refused } = readEndpoints(member.tags, this.#settings.plain_pool)
     for (const reason of refused) this.#reportInvalid(member, reason)
     if (endpoints.length === 0) return []
-    if (isHostLocal(member.ip) && !isHostLocal(this.#ip)) {
+    if (!isServerAddress(member.ip, this.#ip)) {
       this.#reportInvalid(member, `other hosts cannot reach the address ${member.ip}`)
       return []
     }

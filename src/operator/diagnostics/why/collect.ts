@@ -15,7 +15,7 @@ import { findReplicas } from '../../../replicas/autoscaler/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
   balancersIn,
-  isHostLocal,
+  isServerAddress,
   otherBalancers,
   readEndpoints,
   traefikAgentsIn,
@@ -264,7 +264,7 @@ function memberFacts(
   const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
   const problems = [...refused]
   if (balancer !== undefined && endpoints.length > 0) {
-    if (isHostLocal(ip) && !isHostLocal(serf.local().ip))
+    if (!isServerAddress(ip, serf.local().ip))
       problems.push(`other hosts cannot reach its address ${ip}; bind or advertise another one`)
     if (!SERVER_NAME.test(name)) problems.push('its name cannot be a server name')
   }
