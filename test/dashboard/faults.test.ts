@@ -269,7 +269,8 @@ test('a server that has ended with status 0 is no crash, and the page starts it 
   await using page = await shop.openPage(browser)
   shop.setFault('web-2', 'exit')
   await untilSummary(page, /^web-2 has ended\./)
-  const words = /ended .* ago: exit status 0; .* To start it: muster restart web --on web-2/
+  const words =
+    /ended .* ago: «exit status 0» \(says web-2\); .* To start it: muster restart web --on web-2/
   await page.locator('.card .lead', { hasText: words }).waitFor()
   expect(await shop.tier.ask(shop.lb, 'status')).toMatch(words)
   await expect(shop.tier.ask(shop.lb, 'why', 'web-2')).rejects.toThrow(words)

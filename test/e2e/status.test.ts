@@ -51,7 +51,7 @@ test('every host says the same about the users, and notify tells the start and t
   const detail = String.raw`It began \d+ [sm] ago\. .*Pool api has no server in traffic`
   for (const agent of [lb, other, web])
     await untilStatus(agent, new RegExp(String.raw`^${summary} \(status: outage\)\n${detail}`))
-  await expect(tier.ask(lb, 'doctor')).rejects.toThrow('lb-2 reports: pool api has no server')
+  await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/«pool api has no server.*» \(says lb-2\)/)
   expect(await tier.ask(lb, 'history', '--kind', 'status')).toContain(
     'status outage: Pool api has no server.',
   )

@@ -350,7 +350,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     expect(await says(lb, what, /^a1 takes traffic in pool web: /)).toBe(0)
 
   const quarantined =
-    /^a2 is not in pool web: its service app was given up after \d+ restarts?: exit status 3: "Error: no database"$/
+    /^a2 is not in pool web: its service app was given up after \d+ restarts?: «?exit status 3: "Error: no database"(» \(says a2\))?$/
   expect(await says(lb, 'a2', quarantined)).toBe(1)
   expect(await says(a['a2'] as TierAgent, undefined, quarantined)).toBe(1)
   expect((await poolOf(lb)).filter(({ name }) => name === 'a2')).toEqual([
@@ -358,14 +358,14 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
       name: 'a2',
       address: `${tier.ip(12)}:3000`,
       state: 'down',
-      reason: 'exit status 3: "Error: no database"',
+      reason: '«exit status 3: "Error: no database"» (says a2)',
     },
   ])
   expect(
     await says(
       lb,
       'a3',
-      /^a3 is not in pool web: its service app ended \d+ [sm] ago: exit status 3: "Error: no database"; it is started again/,
+      /^a3 is not in pool web: its service app ended \d+ [sm] ago: «exit status 3: "Error: no database"» \(says a3\); it is started again/,
     ),
   ).toBe(1)
   expect(
@@ -402,7 +402,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   ).toBe(1)
   await tier.signal(await pidOf('a10'), 'KILL')
   const restarted =
-    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: killed by SIGKILL, 1 restart so far$/
+    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: «killed by SIGKILL» \(says a10\), 1 restart so far$/
   // A crash stays an error until the new process has run for some seconds.
   await eventually(
     () => says(lb, 'a10', restarted),

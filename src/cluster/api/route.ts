@@ -43,6 +43,8 @@ interface Route {
   readonly answer: keyof typeof answers
   /** The maximum size of another agent's answer. A longer one is refused before it is parsed. Default: 16 KiB. */
   readonly answerBytesMax?: number
+  /** True if texts of the answer go into this agent's sentences. They are then marked as foreign. */
+  readonly hasSentences?: true
   /**
    * The format of the answer. Default: JSON.
    * - `metrics`: the text format of Prometheus.

@@ -280,6 +280,7 @@ export const ROUTES = {
     isCommand: false,
     query: z.object({ server, pool }),
     answer: 'OwnDrain',
+    hasSentences: true,
     isForBalancers: true,
   },
   'POST /v1/own-drain': {
@@ -296,6 +297,7 @@ export const ROUTES = {
       wait: params.wait(DRAIN_WAIT_MS_MAX).describe('As for `POST /v1/drain`.'),
     }),
     answer: 'OwnDrain',
+    hasSentences: true,
     isForBalancers: true,
   },
   'POST /v1/leave-check': {
@@ -311,6 +313,7 @@ export const ROUTES = {
     rights: ['socket', 'viewer', 'operator', 'ring'],
     isCommand: false,
     answer: 'AddressList',
+    hasSentences: true,
     answerBytesMax: 64 * KIB,
   },
   'POST /v1/move-address': {
@@ -627,6 +630,7 @@ export const ROUTES = {
       probe: params.flag.describe('Also probes the services and servers.'),
     }),
     answer: 'HostFacts',
+    hasSentences: true,
     answerBytesMax: 512 * KIB,
   },
   'GET /v1/view': {
@@ -637,6 +641,7 @@ export const ROUTES = {
       changed: params.subject.describe('A balancer whose own view has changed. This one then asks it.'),
     }),
     answer: 'BalancerView',
+    hasSentences: true,
     answerBytesMax: 512 * KIB,
     isForBalancers: true,
   },
@@ -675,6 +680,7 @@ export const ROUTES = {
     rights: ['socket', 'ring'],
     isCommand: false, // the handler leaves out log lines
     answer: 'OwnScale',
+    hasSentences: true,
     answerBytesMax: 128 * KIB,
   },
   'GET /v1/usage': {

@@ -1,5 +1,5 @@
 import type { Handlers } from '../../cluster/api/index.ts'
-import { type Clock, type Log, type Scope, StateFile } from '../../base/tools/index.ts'
+import { type Clock, type Log, quoteAgent, type Scope, StateFile } from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { DeployHosts } from './hosts.ts'
@@ -41,7 +41,12 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
       jobs.interrupt(id)
       return { stop: 'begun' }
     },
-    'POST /v1/deploy-progress': progress => reported.report(progress),
+    'POST /v1/deploy-progress': (progress, { ip }) => {
+      const quote = (text?: string) => (text && ip !== undefined ? quoteAgent(ip, text) : text)
+      const isName = /^[\w.-]*$/.test(progress.now ?? '')
+      const now = isName ? progress.now : quote(progress.now)
+      return reported.report({ ...progress, now, problem: quote(progress.problem) })
+    },
     'DELETE /v1/deploy': ({ service, user }) => {
       reported.stop(service, user)
       return { stop: 'begun' }
