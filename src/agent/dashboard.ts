@@ -23,6 +23,7 @@ import {
   messageOf,
   readRegularFile,
   type Scope,
+  shell,
 } from '../base/tools/index.ts'
 import type { EventLog } from '../base/event-log/index.ts'
 import type { GossipBackend } from '../gossip/serf/index.ts'
@@ -123,7 +124,7 @@ export class Dashboard {
         const revoked = await keys.revoke(which)
         if (revoked.length === 0)
           throw new NotFoundError('no key has this id or user; see: muster dashboard --list')
-        record(user, `--revoke ${which}`)
+        record(user, shell`--revoke ${which}`)
         if (!keys.isSaved) throw new RefusedError(NOT_REVOKED_ON_DISK)
         return { keys: revoked }
       },

@@ -6,7 +6,7 @@ import {
   type RequestOf,
   type RolloutReport,
 } from '../../cluster/api/index.ts'
-import { componentLog, type Deps, messageOf, type Scope, sleep } from '../../base/tools/index.ts'
+import { componentLog, type Deps, messageOf, type Scope, shell, sleep } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
@@ -236,7 +236,7 @@ export class HostServices {
       const limit =
         byHand === undefined
           ? 'If other hosts have higher limits, those count'
-          : `The number stays ${byHand}, because it is set by hand; to end that: muster scale ${name} --auto`
+          : `The number stays ${byHand}, because it is set by hand; to end that: ${shell`muster scale ${name} --auto`}`
       return `${name}: has new settings for scale (${number} in the ring). ${limit}`
     })
   }
@@ -343,7 +343,12 @@ export class HostServices {
     if (last !== undefined && isRepeated && clock.nowMs() < last.atMs + REPEAT_MS) return
     if (part !== 'rest') {
       this.#readEnvFiles(service)
-      eventLog.append({ kind: 'command', actor: user, command: `restart ${service}`, outcome: 'begun' })
+      eventLog.append({
+        kind: 'command',
+        actor: user,
+        command: shell`restart ${service}`,
+        outcome: 'begun',
+      })
       this.#forgetDrains()
     }
     if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart

@@ -3,7 +3,7 @@
  * event log.
  */
 import { type Handlers, RefusedError } from '../../cluster/api/index.ts'
-import { type Clock, type Log, messageOf } from '../../base/tools/index.ts'
+import { type Clock, type Log, messageOf, shell } from '../../base/tools/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
@@ -31,9 +31,9 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   const { drains, node, balancer, log } = deps
   return {
     'POST /v1/drain': request =>
-      runAndRecord(deps, `drain ${request.server}`, request, () => drains.drain(request)),
+      runAndRecord(deps, shell`drain ${request.server}`, request, () => drains.drain(request)),
     'DELETE /v1/drain': request =>
-      runAndRecord(deps, `drain --undo ${request.server}`, request, () => drains.undo(request)),
+      runAndRecord(deps, shell`drain --undo ${request.server}`, request, () => drains.undo(request)),
     'GET /v1/drains': ({ server, pool }) =>
       drains.list(server === undefined ? undefined : { server, pool }),
     'POST /v1/leave-check': request =>
@@ -75,10 +75,8 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
     'POST /v1/move-address': request => {
       const { address, to, yes, user, reason } = request
       const move = () => moveAddress(node, addresses, request)
-      const words = ['move-address', to, '--address', address].filter(Boolean)
-      return request['dry-run']
-        ? move()
-        : runAndRecord(deps, words.join(' '), { user, reason, yes }, move)
+      const command = shell`move-address ${to ? [to] : []}`.trim() + shell` --address ${address}`
+      return request['dry-run'] ? move() : runAndRecord(deps, command, { user, reason, yes }, move)
     },
   }
 }
@@ -107,7 +105,7 @@ async function runAndRecord<T>(
     eventLog.append({
       kind: 'command',
       actor: user,
-      command: `${command}${pool === undefined ? '' : ` --pool ${pool}`}${force ? ' --force' : ''}${yes ? ' --yes' : ''}`,
+      command: `${command}${pool === undefined ? '' : shell` --pool ${pool}`}${force ? ' --force' : ''}${yes ? ' --yes' : ''}`,
       outcome,
       reason,
       tookMs: Math.round(clock.nowMs() - startedMs),

@@ -8,7 +8,7 @@ import {
   type RequestOf,
   type UndoneDrains,
 } from '../../cluster/api/index.ts'
-import { type Clock, formatCount, JobQueue } from '../../base/tools/index.ts'
+import { type Clock, formatCount, JobQueue, shell } from '../../base/tools/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
@@ -186,7 +186,7 @@ export class OperatorDrains {
       ({ hasOtherPlace }) => !hasOtherPlace,
     )
     if (stuck === undefined) return
-    const advice = `Add a host, or lower the number with muster scale ${stuck.service} N`
+    const advice = `Add a host, or lower the number with ${shell`muster scale ${stuck.service} N`}`
     throw new RefusedError(
       refusalText(`${stuck.service} has no other place, so it would have too few replicas. ${advice}`),
     )

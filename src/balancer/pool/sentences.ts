@@ -1,5 +1,5 @@
 /** The sentences for the state of a server, and for outlier detection. */
-import { age, count, ifKnown, say, type Sentences, share, utc } from '../../base/tools/index.ts'
+import { age, count, ifKnown, say, type Sentences, share, shell, utc } from '../../base/tools/index.ts'
 import type { Detection, Reason } from './index.ts'
 
 const outlierFault = (cause: unknown) =>
@@ -19,7 +19,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
     say`the template has it disabled (${place}); to use it, remove \`disabled\` there, then run muster apply`,
   draining: 'its own agent drains it',
   drained: ({ by, since, note, undo, heldBack }) =>
-    say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: muster drain --undo ${undo}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
+    say`drained by ${by}${ifKnown` since ${utc(since)}`}${ifKnown`: ${note}`}${ifKnown`; to undo: ${undo && shell`muster drain --undo ${undo}`}`}${ifKnown`; still in traffic, because pool ${heldBack} has no other live server`}`,
   'host-drained': ({ by }) =>
     say`${by} has drained its host; it serves until another host has replaced it`,
   failed: 'its member failed, but HAProxy checks the server itself',

@@ -8,6 +8,7 @@ import {
   say,
   sentenceMaker,
   type Sentences,
+  shell,
 } from '../../base/tools/index.ts'
 
 /**
@@ -104,7 +105,7 @@ export const CONTAINER_SENTENCES: Sentences<ContainerReason> = {
   'container-port-outer': ({ port, innerPort }) =>
     say`${port} is the published port, but labels name the port in the container. Write ${innerPort}`,
   'container-unpublished': ({ port, ip }) =>
-    say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so balancers of other hosts cannot reach it. Publish it with -p ${port}`,
+    say`port ${port} is ${ip === undefined ? 'not published' : say`published on ${ip} only`}, so balancers of other hosts cannot reach it. Publish it with ${shell`-p ${port}`}`,
   'container-refused': ({ problems }) => say`${problems}`,
   'container-of-swarm':
     'the labels are on the service of Swarm. Use container labels, or take its tasks into a pool with `from: { swarm: … }`',

@@ -185,7 +185,7 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'move-running': ({ ip, from, to }) =>
     say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
   'move-not-taken': ({ ip, to }) =>
-    say`${to} has not taken ${ip} in time, so the address stays where it was. Run muster doctor on ${to}`,
+    say`${to} has not taken ${ip} in time, so the address stays where it was. On ${to}, run muster doctor`,
 }
 
 export const addressSentence = sentenceMaker<AddressMessage>({
@@ -274,8 +274,8 @@ export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>
 }
 
 function arping(ip: string): string {
-  const program = typeof ip === 'string' && ip.includes(':') ? 'ndisc6 -m' : 'arping -c 2'
-  return say`On another host, ${program} ${ip}${program === 'ndisc6 -m' ? ' INTERFACE' : ''}`
+  const isIpv6 = typeof ip === 'string' && ip.includes(':')
+  return `On another host, ${isIpv6 ? shell`ndisc6 -m ${ip} INTERFACE` : shell`arping -c 2 ${ip}`}`
 }
 
 function healthText(health: string): string | undefined {

@@ -1,3 +1,4 @@
+import { shell } from '../../base/tools/index.ts'
 import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import { replicaNumber } from '../../host/supervisor/index.ts'
 import { printable } from '../output/table.ts'
@@ -23,7 +24,9 @@ export async function findReplica(socket: string, name = ''): Promise<Replica | 
   const service = services.find(candidate => candidate.port === Number(port))?.name
   if (service === undefined)
     throw new NotFoundError(
-      printable(`no service of ${node} has port ${port} now; muster why ${name} tells what happened`),
+      printable(
+        `no service of ${node} has port ${port} now; ${shell`muster why ${name}`} tells what happened`,
+      ),
     )
   const hasOthers = services.some(other => (replicaNumber(service, other.name) ?? 0) > 1)
   return { node, service, hasOthers }

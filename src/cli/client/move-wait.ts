@@ -1,5 +1,5 @@
 import { type AddressMoved, apiRequest } from '../../cluster/api/index.ts'
-import { messageOf, poll, systemClock } from '../../base/tools/index.ts'
+import { messageOf, poll, shell, systemClock } from '../../base/tools/index.ts'
 import { connectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 import { printable } from '../output/table.ts'
@@ -78,7 +78,7 @@ async function progressOf(
       return progress('waiting', `${from} does not tell its connections to ${ip}`)
     if (address.active.includes(from))
       return address.active.length === 1 && address.movingTo === undefined
-        ? progress('returned', `${from} holds ${ip} again; to see why: muster history ${ip}`)
+        ? progress('returned', `${from} holds ${ip} again; to see why: ${shell`muster history ${ip}`}`)
         : progress('waiting', `${from} still holds ${ip}, too`)
     return old.isDraining && old.connections !== 0
       ? progress('waiting', `${from} ${connectionsText(old)} (${ip})`, old.connections)

@@ -44,5 +44,5 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
     problem = `\nIts configuration has an error:\n${messageOf(error)}`
   }
   const advice = 'To see why: systemctl status muster, and journalctl -u muster'
-  printMessage(printableLines(hideSecrets(`The service muster is ${state}. ${advice}${problem}`)))
+  printMessage(printableLines(hideSecrets(`The service of Muster is ${state}. ${advice}${problem}`)))
 }

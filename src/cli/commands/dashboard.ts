@@ -1,5 +1,5 @@
 import { apiRequest, type KeyReport, type NewKey } from '../../cluster/api/index.ts'
-import { type Address, formatAddress } from '../../base/tools/index.ts'
+import { type Address, formatAddress, shell } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { localIso } from '../output/local-time.ts'
 import { formatOf, print, printJson, printMessage, report } from '../output/output.ts'
@@ -72,7 +72,7 @@ function linkAdvice({ role, origin, address, secret, ip, isInContainer }: NewKey
       : []),
     '',
     origin === undefined ? 'From another computer:' : 'Without HAProxy, from another computer:',
-    `  ssh -N -L ${localPort}:${target} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,
+    shell`  ssh -N -L ${`${localPort}:${target}`} ${isInContainer ? 'HOST' : `${userName()}@${ip}`}`,
     `  http://localhost:${localPort}/#code=${secret}`,
   ]
 }
@@ -88,7 +88,7 @@ function printMetrics({ id, secret, address, origin = '', ip }: NewKey): void {
   ]
   print(lines.join('\n'))
   printMessage(`\nThese lines are for prometheus.yml. The key allows only GET /metrics on this host.`)
-  printMessage(`It lasts until: muster dashboard --revoke ${id}`)
+  printMessage(`It lasts until: ${shell`muster dashboard --revoke ${id}`}`)
   if (target !== undefined && /^(127\.|\[::1\])/.test(target))
     printMessage('If Prometheus runs on another host, set api.listen, and use that address.')
 }
@@ -106,7 +106,9 @@ function printTraefik({ id, secret, address, origin, problems }: NewKey): void {
   print(lines.join('\n'))
   for (const problem of problems) printMessage(printable(problem))
   printMessage('\nThese lines are for traefik.yml. They need api.traefik in muster.yaml.')
-  printMessage(`The key allows only GET /v1/traefik. It lasts until: muster dashboard --revoke ${id}`)
+  printMessage(
+    `The key allows only GET /v1/traefik. It lasts until: ${shell`muster dashboard --revoke ${id}`}`,
+  )
 }
 
 async function listKeys(options: DashboardOptions): Promise<void> {

@@ -1,4 +1,4 @@
-import { parseDuration, systemClock } from '../../base/tools/index.ts'
+import { parseDuration, shell, systemClock } from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
@@ -86,7 +86,7 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
   const name = printable(server)
   const text = result.drains.some(({ addresses }) => addresses !== undefined)
-    ? `${name} is not drained any more${notYet}; to give it the shared address: muster move-address ${name}`
+    ? `${name} is not drained any more${notYet}; to give it the shared address: ${shell`muster move-address ${name}`}`
     : `${name} takes new clients again${notYet}`
   report(options, text, result)
 }
@@ -146,7 +146,7 @@ async function waitOrInterrupt(options: DrainOptions, firstReport: DrainReport, 
 
 function resultText({ drain, problem }: DrainOutcome, hasWaited: boolean): string {
   const server = printable(drain.server)
-  const hint = `to undo: muster drain --undo ${server}`
+  const hint = `to undo: ${shell`muster drain --undo ${drain.server}`}`
   if (drain.takenBack) return `somebody has undone the drain of ${server}`
   const handsOver = (drain.replicas !== undefined && !drain.forced) || drain.addresses !== undefined
   if (!hasWaited && handsOver) return `${server} is being drained (${progressText(drain)}); ${hint}`

@@ -1,3 +1,4 @@
+import { shell } from '../../base/tools/index.ts'
 import { apiRequest, columnsOf, summaryLine, HISTORY_KINDS } from '../../cluster/api/index.ts'
 import type { HistoryPools, HistoryRecord, RequestOf } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
@@ -69,8 +70,8 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   print(historyTable(page.records, nowMs))
   if (!page.more) return
   const oldest = formatTime(Date.parse(page.records[0]?.at ?? ''), nowMs)
-  const argument = oldest.replace(' ', 'T') // needs no quotes in a shell
-  printMessage(`there are older records; to see them, use -n or --until ${argument}`)
+  const option = shell`--until ${oldest.replace(' ', 'T')}`
+  printMessage(`there are older records; to see them, use -n or ${option}`)
 }
 
 async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {

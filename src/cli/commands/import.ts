@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { balancerConfigOf } from '../../agent/index.ts'
 import { type AgentConfig, ConfigError, loadConfig, systemWorld } from '../../config/index.ts'
-import { hideSecrets, makeDirectory, writeFileAtomic } from '../../base/tools/index.ts'
+import { hideSecrets, makeDirectory, shell, writeFileAtomic } from '../../base/tools/index.ts'
 import * as haproxy from '../../balancer/haproxy/index.ts'
 import {
   addToMusterYaml,
@@ -73,7 +73,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const [original, second] = paths.filter((_, index) => imported[index]?.template !== undefined)
   if (second !== undefined)
     throw new ImportError(
-      `Muster has one template. Join HAProxy's files first: cat ${original} ${second} >all.cfg`,
+      `Muster has one template. Join HAProxy's files first: ${shell`cat ${original} ${second} >all.cfg`}`,
     )
   // A refused line of a service leaves no settings that could be checked.
   const isRefused = ({ template, differences: own = [] }: Imported) =>
@@ -102,7 +102,7 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const isUnit = directory === '/etc/muster' && existsSync('/run/systemd/system')
   const commands = imported.flatMap(({ stopCommands = [] }) => stopCommands)
   if (isUnit && haproxyFiles) commands.unshift(...(await takeOverHaproxy(config, haproxyFiles.first)))
-  const start = isUnit ? 'systemctl enable --now muster' : `muster agent -f ${yamlPath}`
+  const start = isUnit ? 'systemctl enable --now muster' : shell`muster agent -f ${yamlPath}`
   const restart =
     original === undefined ? 'muster apply' : 'systemctl enable muster; systemctl restart muster'
   commands.push(isNew ? start : restart)
@@ -171,11 +171,11 @@ export async function takeOverHaproxy(
   await writeFileAtomic(`${path}.new`, first) // a running agent would undo a change of `path`
   return [
     // Muster's present HAProxy, if it runs, has other ports.
-    ...(existsSync(master) ? [`systemctl stop muster; rm -f ${master}`] : []),
+    ...(existsSync(master) ? [shell`systemctl stop muster; rm -f ${master}`] : []),
     'sysctl -q net.ipv4.tcp_migrate_req=1 # a HAProxy that ends hands over connections that wait',
-    `mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,
-    `setsid -f sh -c 'echo; exec haproxy -W -db -S ${master},mode,600,level,admin -f ${path}' >>services/access.log 2>>services/haproxy.log`,
-    `sleep 1; test -S ${master} && systemctl mask haproxy && kill -USR1 $(systemctl show -P MainPID haproxy)`,
+    shell`mkdir -p ${run_dir} && cd ${state_dir} && mv haproxy.cfg.new haproxy.cfg`,
+    shell`setsid -f sh -c 'echo; exec "$@"' sh haproxy -W -db -S ${master},mode,600,level,admin -f ${path} >>services/access.log 2>>services/haproxy.log`,
+    shell`sleep 1; test -S ${master} && systemctl mask haproxy && kill -USR1 $(systemctl show -P MainPID haproxy)`,
   ]
 }
 
@@ -271,7 +271,7 @@ So no request is lost while the old service stops.
 function joinHint(paths: readonly string[]): string {
   return `No balancer finds these services, because this host joins no other one. To join one, name a host that runs
 Muster, a file with the key that muster keys --list shows there, and the pool on the balancers:
-  muster import ${paths.join(' ')} --force --join 10.0.0.1 --key-file ring.key --pool web
+  ${shell`muster import ${paths} --force --join 10.0.0.1 --key-file ring.key --pool web`}
 `
 }
 

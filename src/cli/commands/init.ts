@@ -2,6 +2,7 @@ import { openSync } from 'node:fs'
 import { isIPv6 } from 'node:net'
 import { resolve } from 'node:path'
 import { ReadStream } from 'node:tty'
+import { shell } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { socketOf } from '../options/api-options.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
@@ -135,7 +136,7 @@ async function runInit(typed: TypedOptions): Promise<void> {
 }
 
 function reportDraft(typed: TypedOptions, notes: readonly string[]): void {
-  const next = `mv ${DRAFT_FILE} ${CONFIG_FILE} && systemctl enable --now muster`
+  const next = shell`mv ${DRAFT_FILE} ${CONFIG_FILE} && systemctl enable --now muster`
   const why = 'the agent is not started, because visitors would miss what was not copied'
   const how = `Complete the lines with NOT COPIED in ${DRAFT_FILE}. Then:`
   printMessage([`wrote ${DRAFT_FILE}`, ...notes, `${why}. ${how}`].join('\n'))

@@ -5,7 +5,7 @@ import {
   NotFoundError,
   RefusedError,
 } from '../../cluster/api/index.ts'
-import { ipFromBytes, ipToBytes, joinNames, parseDuration } from '../../base/tools/index.ts'
+import { ipFromBytes, ipToBytes, joinNames, parseDuration, shell } from '../../base/tools/index.ts'
 import { addressSentence } from '../../balancer/vip/sentences.ts'
 import { type MoveProgress, waitForMoves } from '../client/move-wait.ts'
 import { type ApiOptions, reasonParams, socketOf } from '../options/api-options.ts'
@@ -145,7 +145,7 @@ function activeOf({ ip, active, balancers }: AddressReport, to: string | undefin
 
 function movedText({ ip, from, to }: AddressMoved, isOneOfSeveral: boolean): string {
   if (from === to) return `${to} holds ${ip} already`
-  const back = `muster move-address ${from}${isOneOfSeveral ? ` --address ${ip}` : ''}`
+  const back = shell`muster move-address ${from}` + (isOneOfSeveral ? shell` --address ${ip}` : '')
   return `${ip} has moved from ${from} to ${to}; to move it back: ${back}`
 }
 

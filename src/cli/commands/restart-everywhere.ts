@@ -1,4 +1,5 @@
 import { randomUUID } from 'node:crypto'
+import { shell } from '../../base/tools/index.ts'
 import {
   AgentUnreachableError,
   apiRequest,
@@ -44,7 +45,9 @@ export async function restartEverywhere(
   if (deploy !== undefined && formatOf(options) === 'json') printJson(jsonOf(deploy))
   const name = printable(service)
   if (deploy?.end === undefined && signal.aborted && !isOwn)
-    printMessage(`no longer following; the deploy goes on. To stop it: muster restart ${name} --stop`)
+    printMessage(
+      `no longer following; the deploy goes on. To stop it: ${shell`muster restart ${name} --stop`}`,
+    )
   else if (deploy === undefined)
     printMessage(
       'the deploy has begun, but it is not known how far it has come. To see it: muster history',
@@ -111,7 +114,7 @@ async function beginDeploy(
     // An agent that is only slow may still begin.
     if (!(failure instanceof AgentUnreachableError))
       printMessage(
-        `nothing was restarted. To do it host by host: muster restart ${printable(request.service)}`,
+        `nothing was restarted. To do it host by host: ${shell`muster restart ${request.service}`}`,
       )
     throw failure
   } finally {
@@ -156,7 +159,7 @@ async function printEnd(socket: string, deploy: DeployReport, isInterrupted: boo
       'warning: if the service crashes on a host, or gets another replica, it starts from the files there, which may be the new version',
     )
     printMessage(
-      `to go back: put the old version in place on all hosts, then muster restart ${printable(service)} --everywhere${deploy.hasRelease ? ' --no-release' : ''}`,
+      `to go back: put the old version in place on all hosts, then ${shell`muster restart ${service} --everywhere`}${deploy.hasRelease ? ' --no-release' : ''}`,
     )
   }
   for (const host of deploy.missed) printMessage(missedText(host, service))

@@ -1,5 +1,5 @@
 import { apiRequest, type RolloutOutcome, WATCH_MS_MAX } from '../../cluster/api/index.ts'
-import { parseDuration, systemClock } from '../../base/tools/index.ts'
+import { parseDuration, shell, systemClock } from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { findReplica } from '../client/find-replica.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
@@ -67,7 +67,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   if (replica !== undefined) {
     if ((options.on ?? options.everywhere ?? options.stop) !== undefined)
       throw new UsageError('HOST:PORT is one replica; leave out --on, --everywhere and --stop')
-    const command = printable(`muster restart ${replica.service} --on ${replica.node}`)
+    const command = shell`muster restart ${replica.service} --on ${replica.node}`
     if (replica.hasOthers)
       throw new UsageError(`the first replica of a host restarts only with the others: ${command}`)
     return await runRestart({ ...options, on: replica.node }, replica.service)

@@ -1,5 +1,5 @@
 import { apiRequest, reasonProblem } from '../../cluster/api/index.ts'
-import { parseDuration } from '../../base/tools/index.ts'
+import { parseDuration, shell } from '../../base/tools/index.ts'
 import { type ScaleEnd, waitForNumber } from '../client/scale-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -106,5 +106,5 @@ function endText(end: Exclude<ScaleEnd, 'done'>, name: string): string {
   if (end === 'overruled') return `somebody has set another number for ${name}`
   if (end === 'blocked')
     return 'the number stays in force; the missing replicas start when a host can take them'
-  return `${end === 'interrupted' ? 'interrupted' : 'timed out'}; the change goes on: muster scale ${name} shows it`
+  return `${end === 'interrupted' ? 'interrupted' : 'timed out'}; the change goes on: ${shell`muster scale ${name}`} shows it`
 }

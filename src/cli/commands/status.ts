@@ -7,7 +7,7 @@ import {
   type Summary,
   summaryLine,
 } from '../../cluster/api/index.ts'
-import { count, formatAge, isAtLeast, messageOf } from '../../base/tools/index.ts'
+import { count, formatAge, isAtLeast, messageOf, shell } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
@@ -67,7 +67,7 @@ async function printOwnDrains(socket: string, server: string): Promise<void> {
       printMessage(printable(`cannot find out whether this host is drained: ${messageOf(failure)}`)),
   )
   if (list === undefined || list.drains.length === 0) return
-  print(`\nThis host is drained. To undo: muster drain --undo ${server}\n${drainsText(list)}`)
+  print(`\nThis host is drained. To undo: ${shell`muster drain --undo ${server}`}\n${drainsText(list)}`)
 }
 
 /** Formats the output of `muster status`. */

@@ -127,5 +127,5 @@ async function askForReport(socket: string, preferred?: string, quit?: AbortSign
       problem = `cannot ask ${node}: ${messageOf(failure)}`
     }
   }
-  throw new NotFoundError(`${problem}. Run muster top on ${balancers.join(' or ') || 'a balancer'}`)
+  throw new NotFoundError(`${problem}. On ${balancers.join(' or ') || 'a balancer'}, run muster top`)
 }

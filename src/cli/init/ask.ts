@@ -44,7 +44,7 @@ export async function askQuestions(
     if (given.join.length > 0) return { ...app, balancer }
     const peer = await ask('The address of a host that runs Muster already. If there is none, Enter: ')
     if (peer === '') return { ...app, balancer }
-    const key = await ask(`The ring key, which muster keys --list shows on ${peer}: `)
+    const key = await ask(`The ring key of ${peer}, which muster keys --list shows there: `)
     const balancerKey = balancer && (await ask(BALANCER_KEY))
     return { ...app, balancer, join: [peer], ...(key && { key }), ...(balancerKey && { balancerKey }) }
   } finally {

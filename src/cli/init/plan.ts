@@ -1,5 +1,5 @@
 /** Decides what `muster init` writes, or why it writes nothing. */
-import { formatAddress, isLoopback, isPrivate, parseHostPort } from '../../base/tools/index.ts'
+import { formatAddress, isLoopback, isPrivate, parseHostPort, shell } from '../../base/tools/index.ts'
 import type { InitHostFacts } from './host.ts'
 import { type Copy, DEFAULTS, GOSSIP_PORT, type InitOptions } from './options.ts'
 import type { Note, InitProblem } from './sentences.ts'
@@ -87,10 +87,10 @@ function copyNotes(options: InitOptions, setup: Setup, { ring }: InitHostFacts):
   const { balancer, leftOut, settings } = copy
   const pool = settings.parsed.balancer.pools[options.pool]
   const unused = [
-    ...options.address.filter(ip => !address.includes(ip)).map(ip => `--address ${ip}`),
+    ...options.address.filter(ip => !address.includes(ip)).map(ip => shell`--address ${ip}`),
     ...options.domain
       .filter(name => !domain.includes(name.toLowerCase()))
-      .map(name => `--domain ${name}`),
+      .map(name => shell`--domain ${name}`),
     ...([DEFAULTS.listen, listen].includes(options.listen) ? [] : ['--listen']),
     ...([undefined, pool?.protocol].some(protocol => protocol === options.protocol)
       ? []
@@ -128,8 +128,10 @@ function portProblems(setup: Setup, { ports }: InitHostFacts): InitProblem[] {
   const { balancer, listen, run, port, join, key, pool, copy } = setup
   const keyOption = key === undefined ? '' : ' --key-file -'
   const importOptions =
-    join.length === 0 ? '' : ` --join ${join.join(' --join ')}${keyOption} --pool ${pool}`
-  const keyInput = key === undefined || join.length === 0 ? '' : `echo ${key} | `
+    join.length === 0
+      ? ''
+      : join.map(peer => shell` --join ${peer}`).join('') + keyOption + shell` --pool ${pool}`
+  const keyInput = key === undefined || join.length === 0 ? '' : shell`echo ${key} | `
   const problem = (
     code: `${'site' | 'https' | 'copied' | 'app'}-port` | 'serf-runs',
     taken: number,

@@ -1,5 +1,5 @@
 /** The problems and notes of `muster init`: each code with its fields and its sentence. */
-import { ifKnown, say } from '../../base/tools/index.ts'
+import { ifKnown, say, shell } from '../../base/tools/index.ts'
 import type { LeftOutSetting } from '../../config/index.ts'
 import type { PortHolder } from './host.ts'
 import { inline } from './yaml-values.ts'
@@ -42,13 +42,13 @@ const PROBLEMS = {
   configured:
     '/etc/muster/muster.yaml exists. To change what this host does, edit it and run: muster apply. To begin anew, add --force; the old file is kept as muster.yaml.old',
   'agent-runs': ({ pid }: { pid: number | undefined }) =>
-    say`an agent runs on this host. Stop it first: systemctl stop muster${ifKnown`, or kill ${pid}`}`,
+    say`an agent runs on this host. Stop it first: ${shell`systemctl stop muster`}${ifKnown`, or ${pid && shell`kill ${pid}`}`}`,
   'site-port': ({ process, port, unit }: TakenPort) =>
-    say`${process} listens on port ${port}, which the balancer needs.${ifKnown` To stop it: systemctl disable --now ${unit}.`} To use another port: --listen :8080`,
+    say`${process} listens on port ${port}, which the balancer needs.${ifKnown` To stop it: ${unit && shell`systemctl disable --now ${unit}`}.`} To use another port: --listen :8080`,
   'https-port': ({ process, port, unit }: TakenPort) =>
-    say`${process} listens on port ${port}, which the balancer needs for HTTPS.${ifKnown` To stop it: systemctl disable --now ${unit}`}`,
+    say`${process} listens on port ${port}, which the balancer needs for HTTPS.${ifKnown` To stop it: ${unit && shell`systemctl disable --now ${unit}`}`}`,
   'copied-port': ({ process, port, unit }: TakenPort) =>
-    say`${process} listens on port ${port}, which the settings of the other balancer need.${ifKnown` To stop it: systemctl disable --now ${unit}.`} ${OWN_SETTINGS}`,
+    say`${process} listens on port ${port}, which the settings of the other balancer need.${ifKnown` To stop it: ${unit && shell`systemctl disable --now ${unit}`}.`} ${OWN_SETTINGS}`,
   'app-port': ({
     process,
     port,
@@ -58,7 +58,7 @@ const PROBLEMS = {
   }: TakenPort & { keyInput: string; importOptions: string }) => {
     const problem = say`${process} listens on port ${port}, which the application needs. If it is the application, stop it, because Muster starts it`
     if (unit === undefined) return `${problem}. To use another port: --port`
-    return say`${problem}: systemctl disable --now ${unit}. To keep the settings of its unit: ${keyInput}muster import "$(systemctl show -P FragmentPath ${unit})"${importOptions}`
+    return say`${problem}: ${shell`systemctl disable --now ${unit}`}. To keep the settings of its unit: ${keyInput}${shell`muster import "$(systemctl show -P FragmentPath ${unit})"`}${importOptions}`
   },
   'serf-runs': ({ process }: { process: string }) =>
     say`${process} is a Serf agent. Muster takes its place: stop it first`,
@@ -68,7 +68,7 @@ const PROBLEMS = {
   'no-directory': ({ dir }: { dir: string }) =>
     say`there is no directory ${dir}. Name that of the application: --dir /srv/app`,
   'no-user': ({ user }: { user: string }) =>
-    say`there is no user ${user}. To add it: useradd --system ${user}`,
+    say`there is no user ${user}. To add it: ${shell`useradd --system ${user}`}`,
   'closed-directory': ({ user, dir }: { user: string; dir: string }) =>
     say`user ${user} cannot enter ${dir}. Move the application, for example to /srv/app, or choose another user with --user`,
   'no-program': ({
@@ -80,12 +80,12 @@ const PROBLEMS = {
     dir: string
     debianPackage: string | undefined
   }) =>
-    say`${program} was not found in ${dir} or in the PATH of services.${ifKnown` To install it: apt install ${debianPackage}.`} If it is in another place, write its whole path`,
+    say`${program} was not found in ${dir} or in the PATH of services.${ifKnown` To install it: ${debianPackage && shell`apt install ${debianPackage}`}.`} If it is in another place, write its whole path`,
   'scale-without-run':
     "--scale is a setting of the application, and this host runs none. Add --run 'COMMAND', or give --scale on the hosts that run it",
   'no-ip': 'this host has no address that other hosts can reach. Name one: --bind IP',
   'name-taken': ({ name, ip, freeName }: { name: string; ip: string; freeName: string }) =>
-    say`the ring already has a host ${name}, at ${ip}. Choose another name: --name ${freeName}`,
+    say`the ring already has a host ${name}, at ${ip}. Choose another name: ${shell`--name ${freeName}`}`,
   'needs-key': ({ peer }: { peer: string }) =>
     say`the ring key is missing: --key-file FILE. To see it, run on ${peer}: muster keys --list`,
   'wrong-key': ({ peer }: { peer: string }) =>

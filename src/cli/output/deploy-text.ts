@@ -6,7 +6,7 @@ import type {
   ReleaseEvent,
   RolloutOutcome,
 } from '../../cluster/api/index.ts'
-import { formatAge, formatCount } from '../../base/tools/index.ts'
+import { formatAge, formatCount, shell } from '../../base/tools/index.ts'
 import { skipsRelease } from '../../replicas/deploy/client.ts'
 import { joinNames } from './drain-text.ts'
 import { printable, printableLine } from './table.ts'
@@ -26,7 +26,7 @@ export function outcomeText(name: string, outcome: RolloutOutcome): string {
   return [
     `${name} failed: ${printable(sentence)}`,
     ...lines,
-    `To see more: muster why ${printable(service)}`,
+    `To see more: ${shell`muster why ${service}`}`,
   ].join('\n')
 }
 
@@ -116,13 +116,13 @@ export function unfinishedLines(deploy: DeployReport, node: string): string[] {
   const running = runningHosts(deploy)
   const left =
     end === undefined ? 'not begun by then' : 'not restarted, so the old version still runs there'
-  const command = `muster restart ${service} --everywhere${skipsRelease(deploy) ? ' --no-release' : ''}`
+  const command = `${shell`muster restart ${service} --everywhere`}${skipsRelease(deploy) ? ' --no-release' : ''}`
   const lines = [
     end === undefined
       ? `it is not known how far the deploy has come. The last news from ${node}: ${count}`
       : `the agent of ${node} ${how}. The deploy has ended with it: ${count}`,
     release === 'unknown' &&
-      `the result of the release is not known. To see its output: muster logs ${service} --everywhere`,
+      `the result of the release is not known. To see its output: ${shell`muster logs ${service} --everywhere`}`,
     running.length > 0 && `the result of the restart on ${joinNames(running)} is not known`,
     unchanged.length > 0 && `${left}: ${joinNames(unchanged)}`,
     `to finish the deploy: ${command}`,
@@ -135,12 +135,14 @@ export function missedText(host: MissedHost, service: string): string {
   const { node, isDrained, isOutdated, problem } = host
   if (isOutdated === true)
     return printable(
-      `${node} has missed the deploy. When it is back, it gets no requests and starts no replica while other hosts can serve. Put the new version in place there, and run: muster restart ${service} --on ${node}`,
+      `${node} has missed the deploy. When it is back, it gets no requests and starts no replica while other hosts can serve. Put the new version in place there, and run: ${shell`muster restart ${service} --on ${node}`}`,
     )
   const state = `${node} does not answer, so it keeps its version`
-  const advice = `When it is back, run there: muster restart ${service}`
+  const advice = `When it is back, run there: ${shell`muster restart ${service}`}`
   if (isDrained)
-    return printable(`${state}, and gets no requests. ${advice}, then: muster drain --undo ${node}`)
+    return printable(
+      `${state}, and gets no requests. ${advice}, then: ${shell`muster drain --undo ${node}`}`,
+    )
   return printable(
     `${state}. ${advice}${problem === undefined ? '' : `. It could not be drained: ${problem}`}`,
   )

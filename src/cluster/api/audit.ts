@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '../../base/tools/index.ts'
+import { type Clock, shell, type Timer } from '../../base/tools/index.ts'
 import type { ErrorAnswer } from './answers/index.ts'
 import type { RawAnswer } from './endpoints.ts'
 import type { Audit } from './route.ts'
@@ -13,7 +13,6 @@ export interface AuditRecord {
 
 const MINUTE_MS = 60_000
 const FORBIDDEN_PER_MINUTE_MAX = 10
-const COMMAND_CHARACTERS_MAX = 200
 const REFUSAL_CHARACTERS_MAX = 300
 
 /**
@@ -28,12 +27,8 @@ export function auditRecord(
 ): AuditRecord {
   const node = query.get('node')
   const subject = query.get('server') ?? query.get('service') ?? query.get('to')
-  const words = [verb, subject, flag, node && `--on ${node}`]
-  const command = words
-    .filter(Boolean)
-    .join(' ')
-    .replaceAll(/\p{C}/gu, '')
-    .slice(0, COMMAND_CHARACTERS_MAX)
+  const words = [verb, subject && shell`${subject}`, flag, node && shell`--on ${node}`]
+  const command = words.filter(Boolean).join(' ')
   if (status === 200) return { actor, command, outcome: 'begun' }
   const refusal = String((body as ErrorAnswer | null)?.error).slice(0, REFUSAL_CHARACTERS_MAX)
   return { actor, command, outcome: `refused: ${refusal}`, refusal }

@@ -1,5 +1,5 @@
 /** The alerts of gossip, with their titles and sentences. */
-import { type AlertTypes, has, ifKnown, NO_ANSWER, say } from '../../base/tools/index.ts'
+import { type AlertTypes, has, ifKnown, NO_ANSWER, say, shell } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 
 const OTHER_KEY =
@@ -49,6 +49,6 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     level: 'error',
     title: { ...NO_ANSWER, prefix: 'The Serf agent of' },
     sentence: ({ address }) =>
-      say`the Serf agent at ${address} does not answer; Muster uses the last known members. To test the agent: serf info -rpc-addr=${address}`,
+      say`the Serf agent at ${address} does not answer; Muster uses the last known members. To test the agent: ${shell`serf info -rpc-addr=${address}`}`,
   },
 }

@@ -6,6 +6,7 @@ import {
   quoteLine,
   say,
   type Sentences,
+  shell,
   size,
   UNWRITABLE_DISK,
 } from '../../base/tools/index.ts'
@@ -144,7 +145,7 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     level: 'error',
     subject: ({ outdated }) => outdated.join(', '),
     sentence: ({ outdated, unready }) =>
-      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run muster restart ${unready?.[0]?.name}, or apply another configuration`,
+      say`the change of ${outdated} waits until ${unready?.[0]?.name} is ready${ifKnown` (${unready?.[0]?.reason})`}; repair it and run ${shell`muster restart ${unready?.[0]?.name}`}, or apply another configuration`,
   },
   'disk-full': {
     ...UNWRITABLE_DISK,

@@ -1,4 +1,4 @@
-import type { Log } from '../../base/tools/index.ts'
+import { type Log, shell } from '../../base/tools/index.ts'
 import type { ServiceCore } from './service-core.ts'
 
 interface ServiceFacts {
@@ -22,12 +22,12 @@ export function logNewState(
   if (state === 'quarantined')
     log.error(
       { reason, failures },
-      `a service failed and is no longer restarted; when you have repaired it, run muster restart ${name}`,
+      `a service failed and is no longer restarted; when you have repaired it, run ${shell`muster restart ${name}`}`,
     )
   if (state === 'ended')
     log[core.failure === undefined ? 'info' : 'error'](
       { reason },
-      `a service has ended, and is not started again by itself; to start it, run muster restart ${name}`,
+      `a service has ended, and is not started again by itself; to start it, run ${shell`muster restart ${name}`}`,
     )
   if (state !== 'ready') return
   if (restarts > 0) log.info({ pid, restarts }, 'a service is ready again')

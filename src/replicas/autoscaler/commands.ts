@@ -3,7 +3,7 @@
  * log.
  */
 import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
-import { hintFor, messageOf, say } from '../../base/tools/index.ts'
+import { hintFor, messageOf, say, shell } from '../../base/tools/index.ts'
 import { poolsIn } from '../../cluster/tags/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
@@ -63,14 +63,16 @@ export function requireReplicas(
     serf.members().some(({ tags }) => poolsIn(tags).includes(name))
   throw new NotFoundError(
     exists
-      ? say`${name} has no \`scale\`, so each host runs its own number of it. To share one number, add \`scale: 3\` to the service on its hosts, and run muster apply there${others}`
+      ? say`${name} has no \`scale\`, so each host runs its own number of it. To share one number, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
       : say`no host or balancer in the ring has \`scale\` for ${JSON.stringify(name)}${hintFor(name, names) || others}`,
   )
 }
 
 async function runAndRecord(request: ScaleRequest, deps: CommandDeps) {
   const { service, number, force, reason, user: actor = 'operator' } = request
-  const command = say`scale ${service} ${number ?? '--auto'}${force === true ? ' --force' : ''}`
+  const command =
+    (number === undefined ? shell`scale ${service} --auto` : shell`scale ${service} ${number}`) +
+    (force === true ? ' --force' : '')
   const record = { kind: 'command', actor, command, reason } as const
   try {
     if (number !== undefined) deps.state.assertCanWrite()
@@ -93,7 +95,7 @@ function assertAllowed(
 ): void {
   if (number === 0 && pool !== undefined && force !== true)
     throw new RefusedError(
-      say`with 0 replicas, pool ${pool} answers no request, and no request starts one; nothing is changed. To do it anyway: muster scale ${name} 0 --force`,
+      say`with 0 replicas, pool ${pool} answers no request, and no request starts one; nothing is changed. To do it anyway: ${shell`muster scale ${name} 0 --force`}`,
     )
   // Each member can set a number, but only a balancer's own file may decide what its command costs.
   if (number !== undefined && number > max && hosts.length + lostHosts.length === 0)

@@ -10,6 +10,7 @@ import {
   say,
   sentenceMaker,
   type Sentences,
+  shell,
 } from '../../base/tools/index.ts'
 
 /** The reason for the desired replicas of a service or pool. */
@@ -143,7 +144,7 @@ export const SCALING_ALERTS: AlertTypes<ScalingAlert> = {
 
 export const SCALE_REASONS: Sentences<ScaleReason> = {
   // These are sentences of their own, after the number.
-  'scale-by-hand': ({ name }) => say`Set by hand, until: muster scale ${name} --auto`,
+  'scale-by-hand': ({ name }) => say`Set by hand, until: ${shell`muster scale ${name} --auto`}`,
   'scale-fixed': 'The number is fixed',
   'scale-woken': 'A request waits for the first replica',
   'scale-asleep': 'No request has come lately; the next one starts a replica',

@@ -18,7 +18,7 @@ import {
   type RolloutOutcome,
   type RolloutReport,
 } from '../../cluster/api/index.ts'
-import { type Clock, messageOf, sleep } from '../../base/tools/index.ts'
+import { type Clock, messageOf, shell, sleep } from '../../base/tools/index.ts'
 
 /** A service on one host. */
 export interface DeployTarget {
@@ -120,7 +120,7 @@ export async function runRelease(
     onEvent({ code: 'release-ended', state, sentence: report.sentence ?? '' })
     return state
   } catch (failure) {
-    const sentence = `${messageOf(failure)}. It may still run; to see its output: muster logs ${service}`
+    const sentence = `${messageOf(failure)}. It may still run; to see its output: ${shell`muster logs ${service}`}`
     onEvent({ code: 'release-ended', state: 'unknown', sentence })
     return 'unknown'
   }

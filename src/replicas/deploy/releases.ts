@@ -4,7 +4,7 @@ import {
   type ReleaseReport,
   type RequestOf,
 } from '../../cluster/api/index.ts'
-import type { Random } from '../../base/tools/index.ts'
+import { type Random, shell } from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { ReleaseEnd, ReleaseRun, ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
 import { withCurrentEnvFiles } from './env-files.ts'
@@ -53,11 +53,11 @@ export class Releases {
     const run = supervisor.runRelease(withCurrentEnvFiles(spec))
     if (run === undefined)
       throw new RefusedError(
-        `nothing was restarted: the release of ${service} still runs on ${node}. To see its output: muster logs ${service}`,
+        `nothing was restarted: the release of ${service} still runs on ${node}. To see its output: ${shell`muster logs ${service}`}`,
       )
     const release: Release = { id: random.float().toString(36).slice(2), run }
     this.#last.set(service, release)
-    const record = { kind: 'command', actor, command: `release ${service}` } as const
+    const record = { kind: 'command', actor, command: shell`release ${service}` } as const
     eventLog.append({ ...record, outcome: 'begun' })
     void run.ended.then(end => {
       release.end = end

@@ -1,5 +1,12 @@
 import { NotFoundError, RefusedError, type ReportJob, type RequestOf } from '../../cluster/api/index.ts'
-import { type Clock, formatCount, Listeners, type Log, type Timer } from '../../base/tools/index.ts'
+import {
+  type Clock,
+  formatCount,
+  Listeners,
+  type Log,
+  shell,
+  type Timer,
+} from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 
 /** The summary of a deploy that its agent sends to the balancers. */
@@ -112,7 +119,7 @@ export class ReportedDeploys implements Disposable {
   #markStopped(deploy: Deploy, actor: string): void {
     if (deploy.progress.stoppedBy !== undefined) return
     deploy.progress = { ...deploy.progress, stoppedBy: actor }
-    const command = `restart ${deploy.progress.service} --stop`
+    const command = shell`restart ${deploy.progress.service} --stop`
     this.#deps.eventLog.append({ kind: 'command', actor, command, outcome: 'done' })
   }
 
@@ -127,7 +134,7 @@ export class ReportedDeploys implements Disposable {
   }
 
   #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
-    const command = `restart ${service} --everywhere`
+    const command = shell`restart ${service} --everywhere`
     this.#deps.eventLog.append({ kind: 'command', actor, command, outcome })
   }
 }
@@ -138,7 +145,7 @@ function jobOf(progress: DeployProgress): ReportJob {
   const job = { title: `Deploying ${service}`, note, progress: done / total }
   if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
   const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
-  const command = `muster restart ${service} --stop`
+  const command = shell`muster restart ${service} --stop`
   return { ...job, stop: { label: 'Stop after this host', command, method: 'DELETE', path } }
 }
 
@@ -150,7 +157,7 @@ function outcomeOf(progress: DeployProgress): string {
   if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
   const how =
     end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
-  const command = `muster restart ${service} --everywhere${skipsRelease ? ' --no-release' : ''}`
+  const command = `${shell`muster restart ${service} --everywhere`}${skipsRelease ? ' --no-release' : ''}`
   return `its agent ${how}; ${howFar}. To finish it: ${command}`
 }
 

@@ -7,7 +7,7 @@ import {
   type RestartBegun,
   type RolloutOutcome,
 } from '../../cluster/api/index.ts'
-import { type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
+import { type Clock, type Log, messageOf, shell, sleep } from '../../base/tools/index.ts'
 import { isSilence, STALL_TIMEOUT_MS, runRelease, type DeployTarget, waitForRollout } from './client.ts'
 import { type HostLoss, type DeployHosts, watchForLoss } from './hosts.ts'
 import { type DeployPlan, type LostHost, spreadAmong } from './plan.ts'
@@ -325,7 +325,7 @@ export class DeployRun {
     if (isServing || end !== 'done') return { node, isDrained: false }
     const { hosts, record } = this.#deps
     const { service, user } = record.state
-    const reason = `it was away during muster restart ${service} --everywhere, and may have an old version`
+    const reason = `it was away during ${shell`muster restart ${service} --everywhere`}, and may have an old version`
     try {
       await hosts.drain({ server: node, pool, reason, user })
       return { node, isDrained: true }

@@ -1,5 +1,13 @@
 /** Says how far the replacement of a service is. */
-import { age, count, ifKnown, say, sentenceMaker, type Sentences } from '../../base/tools/index.ts'
+import {
+  age,
+  count,
+  ifKnown,
+  say,
+  sentenceMaker,
+  type Sentences,
+  shell,
+} from '../../base/tools/index.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
@@ -67,7 +75,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-no-replica': 'no replica runs on this host now; the next one starts with the new version',
   'rollout-placing': 'waiting until the hosts have started the missing replicas',
   'rollout-outdated': ({ service }) =>
-    say`in force, but this host has missed a deploy. When it has the new version, run: muster restart ${service}`,
+    say`in force, but this host has missed a deploy. When it has the new version, run: ${shell`muster restart ${service}`}`,
   'rollout-pulling': 'getting the image',
   'rollout-pull-failed': ({ problem }) => say`this host cannot get the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
@@ -84,7 +92,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-canary-gone': ({ problem }) =>
     say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
   'rollout-drained': ({ member }) =>
-    say`ready, but gets no requests, because it is drained; to undo: muster drain --undo ${member}`,
+    say`ready, but gets no requests, because it is drained; to undo: ${shell`muster drain --undo ${member}`}`,
   'rollout-no-pool': ({ pool }) =>
     say`ready, but gets no requests: no balancer has a pool ${pool}. Correct \`pool\` in muster.yaml here, or add the pool on the balancers`,
 }

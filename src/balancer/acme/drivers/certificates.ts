@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
-import { type Deps, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
+import { type Deps, messageOf, readRegularFile, shell, sleep } from '../../../base/tools/index.ts'
 import { type AcmeAccount, accountOf } from '../account.ts'
 import { type Certificate, isSignedBy } from '../certificate.ts'
 import { HostState } from '../host-state.ts'
@@ -500,7 +500,7 @@ export class Certificates {
       state.recordFailure(attempt, error, clock.wallMs())
       log.warn(
         { host, reason: error.problem.detail },
-        `an order has failed; to see more: muster why ${host}`,
+        `an order has failed; to see more: ${shell`muster why ${host}`}`,
       )
     }
   }

@@ -1,7 +1,14 @@
 import { existsSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { type Clock, messageOf, processIds, readProcess, sleep } from '../../../base/tools/index.ts'
+import {
+  type Clock,
+  messageOf,
+  processIds,
+  readProcess,
+  shell,
+  sleep,
+} from '../../../base/tools/index.ts'
 import { RuntimeSocketError } from '../config/errors.ts'
 import { makeRunFiles } from './files.ts'
 import { findMaster, type RunningMaster } from './haproxy-process.ts'
@@ -30,7 +37,7 @@ export async function findRunning(
   }
   throw new RuntimeSocketError(
     `HAProxy runs (pid ${pid}) and serves, but its sockets in ${dirname(masterSocket)} are gone, and it does ` +
-      `not create them again. Stop it with kill -USR1 ${pid}, then start again`,
+      `not create them again. Stop it with ${shell`kill -USR1 ${pid}`}, then start again`,
   )
 }
 

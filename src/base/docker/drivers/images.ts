@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { shell } from '../../tools/index.ts'
 import { EngineError } from '../errors.ts'
 import type { DockerClient } from './client.ts'
 
@@ -42,7 +43,8 @@ export async function pullImage(
     problem = failure.message
   }
   if (problem === undefined) return
-  const advice = credentials === undefined ? '' : `. If the login has expired: docker login ${registry}`
+  const advice =
+    credentials === undefined ? '' : `. If the login has expired: ${shell`docker login ${registry}`}`
   throw new EngineError(500, `cannot pull the image ${image}: ${problem}${advice}`)
 }
 

@@ -3,7 +3,7 @@ import { computed, effect, signal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { HostReport, ReportContainer, ReportServer } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
-import { formatBytes, shellQuote } from '../../../base/tools/format.ts'
+import { formatBytes, shell } from '../../../base/tools/format.ts'
 import { useAnswer } from '../drivers/polling.ts'
 import { hasManySites, isMuted, nameOf } from '../sites.ts'
 import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
@@ -138,7 +138,7 @@ function LiveParts({ server, pool }: Subject) {
       {node && supervised && (
         <Action
           label="Restart"
-          command={`muster restart ${shellQuote(supervised.name)} --on ${shellQuote(node)}`}
+          command={shell`muster restart ${supervised.name} --on ${node}`}
           method="POST"
           path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
           done="The restart is ordered. The last server of a pool may wait for another one."
@@ -178,7 +178,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
     return (
       <Action
         label="Take it back"
-        command={`muster drain --undo ${shellQuote(name)}`}
+        command={shell`muster drain --undo ${name}`}
         method="DELETE"
         path={toRawRequest('DELETE /v1/drain', { server: name }).path}
       />
@@ -189,7 +189,7 @@ function Drain({ server: { name, state, isCutOff }, pool }: Subject) {
   return (
     <Action
       label="Drain"
-      command={`muster drain ${shellQuote(name)}${pools.length > 1 ? ` --pool ${shellQuote(pool)}` : ''}`}
+      command={shell`muster drain ${name}` + (pools.length > 1 ? shell` --pool ${pool}` : '')}
       method="POST"
       path={pathInPool}
       takesReason
@@ -205,7 +205,7 @@ function EngineCommands({ name, host }: ReportContainer) {
   return (
     <>
       <h3>Log and restart, on {host}</h3>
-      <pre class="lines">{`docker logs --tail 50 ${shellQuote(name)}\ndocker restart ${shellQuote(name)}`}</pre>
+      <pre class="lines">{shell`docker logs --tail 50 ${name}\ndocker restart ${name}`}</pre>
     </>
   )
 }

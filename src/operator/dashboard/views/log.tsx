@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals'
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import type { LogLineReport, WhyEvidence, WhyFact } from '../../../cluster/api/index.ts'
-import { formatDuration, shellQuote } from '../../../base/tools/format.ts'
+import { formatDuration, shell } from '../../../base/tools/format.ts'
 import { ask, repeatWhileVisible } from '../drivers/agent.ts'
 import { clock } from '../words.ts'
 
@@ -87,7 +87,7 @@ export function Evidence({ name }: { name: string }) {
   return (
     <details class="evidence" onToggle={event => void (event.currentTarget.open && load())}>
       <summary>
-        Evidence <code>muster why {shellQuote(name)}</code>
+        Evidence <code>{shell`muster why ${name}`}</code>
       </summary>
       <pre>{text.value}</pre>
     </details>

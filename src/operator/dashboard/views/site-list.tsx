@@ -4,7 +4,7 @@
  */
 import type { HealthReport, ReportPool } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
-import { formatCount, shellQuote } from '../../../base/tools/format.ts'
+import { formatCount, shell } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { useAnswer } from '../drivers/polling.ts'
 import { metricsOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
@@ -186,7 +186,7 @@ export function RestartAll({ pool: { name, servers } }: { pool: ReportPool }) {
         <Action
           key={service}
           label="Restart all"
-          command={`muster restart ${shellQuote(service)} --everywhere`}
+          command={shell`muster restart ${service} --everywhere`}
           method="POST"
           path={() => toRawRequest('POST /v1/deploy', { service, id: `page-${nowMs.peek()}` }).path}
           question={`${hasRelease ? 'Its release command runs first. Then ' : ''}${service} restarts host by host, from the files that each host has now. If the first host fails, the others stay as they are.`}

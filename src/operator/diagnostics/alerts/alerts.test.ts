@@ -937,6 +937,30 @@ test('workers with the same name on two hosts have two alerts', () => {
   ])
 })
 
+test('no alert puts a hostile name into a command without quotes', () => {
+  const name = 'a$(reboot)'
+  const found = SITUATIONS.flatMap(([, , changes]) => {
+    const rename = (_: string, value: unknown) =>
+      typeof value === 'string' ? value.replace(/^(web|app|lb)\b/, `${name}$1`) : value
+    return alertsOf(JSON.parse(JSON.stringify(withFacts(changes)), rename))
+  })
+  const texts = found.flatMap(alert => [sentenceOf(alert), nextStepOf(alert).command])
+  // Each type also gets the name in all its fields, alone and as a list.
+  for (const type of Object.values(ALERT_TYPES))
+    for (const value of [name, [name], [{ name }]]) {
+      const fields = new Proxy({}, { get: (_, field) => (field === 'facts' ? FACTS : value) })
+      const alert = { type, fields } as unknown as Alert
+      try {
+        texts.push(sentenceOf(alert), nextStepOf(alert).command)
+      } catch {
+        // The type needs fields of another shape.
+      }
+    }
+  expect(texts.filter(text => text?.includes(`'${name}`)).length).toBeGreaterThan(50)
+  const unquoted = /\b(muster [a-z-]+|docker \w+|serf \w+|kill|arping)( -[\w-]+| \d+| '[^']*')*[ =]a\$/
+  expect(texts.filter(text => unquoted.test(text ?? ''))).toEqual([])
+})
+
 test('the sentences of the situations stay as they are', async () => {
   const lines = SITUATIONS.map(([code, , changes]) => `${code}: ${sentenceOf(firstAlert(changes))}\n`)
   await expect(lines.join('')).toMatchFileSnapshot('sentences.snapshot.txt')

@@ -161,7 +161,7 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
     status: 'unknown',
     title: `Not known: ${why}.`,
     impact: '',
-    detail: say`Run muster status on ${balancers[0]}.`,
+    detail: say`On ${balancers[0]}, run muster status.`,
   }
 }
 

@@ -18,6 +18,7 @@ import {
   joinNames,
   parseHostPort,
   say,
+  shell,
 } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../../balancer/haproxy/index.ts'
@@ -398,7 +399,8 @@ function drainJob({ server, pool, by, reason, sessions, heldBack, addresses }: D
     note: `${isDone ? '' : `${progress}; `}by ${by}${reason === undefined ? '' : `: “${reason}”`}`,
     stop: {
       label: 'Take it back',
-      command: `muster drain --undo ${server}${pool === undefined ? '' : ` --pool ${pool}`}`,
+      command:
+        shell`muster drain --undo ${server}` + (pool === undefined ? '' : shell` --pool ${pool}`),
       method: 'DELETE',
       path: `/v1/drain?${query.toString()}`,
     },

@@ -1,6 +1,6 @@
 /** The programs of a supervisord.conf as services of Muster. */
 import { dirname, resolve } from 'node:path'
-import { shellQuote } from '../../../base/tools/index.ts'
+import { shell } from '../../../base/tools/index.ts'
 import { LineAccount, type LeftOut, type FileLine, Refusal, row } from './account.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
@@ -136,7 +136,7 @@ export function importSupervisord(file: SourceFile, host: ImportHost): Imported 
       if (services.has(name))
         account.name(first, 'refused', `Two programs would be called ${name}. Rename one`)
       services.set(name, settings)
-      stopped.add(shellQuote(`${group}:*`))
+      stopped.add(`${group}:*`)
     }
   }
   if ([...services.values()].some(({ user }) => user === undefined))
@@ -154,7 +154,7 @@ export function importSupervisord(file: SourceFile, host: ImportHost): Imported 
       effect: 'refused',
       advice: 'This file has no program that starts by itself',
     })
-  const stop = `supervisorctl stop ${[...stopped].join(' ')} # then remove them from its files, or the next boot starts them`
+  const stop = shell`supervisorctl stop ${[...stopped]} # then remove them from its files, or the next boot starts them`
   return { services, stopCommands: [stop], secrets: account.secrets, differences }
 }
 

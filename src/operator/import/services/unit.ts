@@ -1,6 +1,6 @@
 /** A systemd unit as a service of Muster. `unit-keys.ts` has the keys that are left out. */
 import { basename, dirname, resolve } from 'node:path'
-import { shellQuote } from '../../../base/tools/index.ts'
+import { shell } from '../../../base/tools/index.ts'
 import { LineAccount, type FileLine, Refusal } from './account.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
@@ -39,7 +39,7 @@ export function importUnit(file: SourceFile, host: ImportHost): Imported {
   const name = serviceName(stemOf(unit))
   return {
     services: new Map([[name, settings]]),
-    stopCommands: [`systemctl disable --now ${shellQuote(`${stemOf(unit)}.service`)}`],
+    stopCommands: [shell`systemctl disable --now ${stemOf(unit)}.service`],
     secrets: account.secrets,
     differences: account.close(leftOutOfUnit),
   }
@@ -158,7 +158,7 @@ function memoryLimitOf({ account, last }: Unit, isRestarted: boolean): string | 
 function checkName(unit: Unit): void {
   const { account, path, prefix, instance, directories, host } = unit
   const line = account.take(isDefaultInstance).at(-1)
-  const other = `muster import ${dirname(path)}/${prefix}@NAME.service`
+  const other = shell`muster import ${dirname(path)}/${prefix}@NAME.service`
   if (instance === '') account.name(path, 'refused', `This is a template. Name the instance: ${other}`)
   else if (line?.value === instance && line !== undefined)
     account.name(line, 'none', `Muster takes this instance. For another one: ${other}`)

@@ -7,6 +7,7 @@ import {
   messageOf,
   REPLICAS_MAX,
   type Scope,
+  shell,
   StateFile,
   TickTimer,
 } from '../../../base/tools/index.ts'
@@ -240,7 +241,7 @@ export class Orchestration {
     eventLog.append({
       kind: 'command',
       actor,
-      command: `scale ${name} ${replicas}`,
+      command: shell`scale ${name} ${replicas}`,
       reason: `the pool had ${servers}`,
       outcome: problem ?? 'done',
       tookMs: Math.round(clock.nowMs() - beganMs),

@@ -8,6 +8,7 @@ import {
   is,
   NO_ANSWER,
   say,
+  shell,
   type Title,
 } from '../../../../base/tools/index.ts'
 import {
@@ -118,7 +119,7 @@ export const MEMBER_ALERTS = {
     gone: {
       level: 'error',
       sentence: about =>
-        say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the ring'} any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: muster history ${about.name}`,
+        say`${about.name} is not ${lastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the ring'} any more; its last record is from ${ago(about, lastProofOfExistence(about.facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`,
     },
     'no-balancer': {
       level: 'error',

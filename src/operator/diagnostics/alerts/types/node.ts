@@ -8,6 +8,7 @@ import {
   ifKnown,
   is,
   say,
+  shell,
   type Title,
   UNWRITABLE_DISK,
 } from '../../../../base/tools/index.ts'
@@ -65,7 +66,7 @@ const OF_RING = typesOf<Named>('member')({
     level: ({ facts }) => (facts.balancer === undefined ? 'error' : 'warning'),
     sentence: about => {
       const failed = lostMembers(about)
-      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: muster why ${failed[0]}. If it does not come back: muster force-leave ${failed[0]}`
+      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: ${shell`muster why ${failed[0]}`}. If it does not come back: ${shell`muster force-leave ${failed[0]}`}`
     },
   },
 })
@@ -138,7 +139,7 @@ export const NODE_ALERTS = {
     reported: {
       level: 'error',
       name: () => '', // the other agent's title has it
-      sentence: ({ node, sentence }) => say`${node} reports: ${sentence}`,
+      sentence: ({ sentence }) => say`${sentence}`, // `checkAnswer` has marked it as that agent's words
       title: ({ title, pastTitle }) => ({ present: say`${title}`, past: say`${pastTitle}` }),
       advice: ({ node }) => [say`Ask ${node}, on that host.`, DOCTOR],
     },

@@ -28,7 +28,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'set-by-hand': {
     level: 'intended',
     sentence: ({ name, replicas }) =>
-      say`${name} is set to ${count(replicas.desired, 'replica')} by hand; to undo: muster scale ${name} --auto`,
+      say`${name} is set to ${count(replicas.desired, 'replica')} by hand; to undo: ${shell`muster scale ${name} --auto`}`,
   },
 
   // the hosts
@@ -44,7 +44,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'starts-fail': {
     level: 'error',
     sentence: about =>
-      say`replicas of ${keepFailing(about)}; Muster tries again. To see the output: muster logs ${about.name} --everywhere`,
+      say`replicas of ${keepFailing(about)}; Muster tries again. To see the output: ${shell`muster logs ${about.name} --everywhere`}`,
     title: about => {
       const where = failsEverywhere(about) ? '' : say` on ${namesOf(hostsWith(about, 'starts-fail'))}`
       return {
@@ -77,7 +77,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'missed-deploy': {
     level: 'error',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. Put the new version there, then run there: muster restart ${about.name}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. Put the new version there, then run there: ${shell`muster restart ${about.name}`}`,
     title: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
     advice: about => [
@@ -96,7 +96,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'number-stays': {
     level: 'notice',
     sentence: ({ name, replicas }) =>
-      say`no balancer is alive, so ${name} stays at ${count(replicas.desired, 'replica')} until one is back. To change that: muster scale ${name} NUMBER`,
+      say`no balancer is alive, so ${name} stays at ${count(replicas.desired, 'replica')} until one is back. To change that: ${shell`muster scale ${name} NUMBER`}`,
   },
 
   // the traffic
@@ -121,7 +121,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
     level: 'error',
     impact: 'queue',
     sentence: ({ name, replicas }) =>
-      say`more replicas of ${name} have not answered more requests, so the number stays at ${replicas.desired}. Look at what they wait for, such as a database. To try more anyway: muster scale ${name} NUMBER`,
+      say`more replicas of ${name} have not answered more requests, so the number stays at ${replicas.desired}. Look at what they wait for, such as a database. To try more anyway: ${shell`muster scale ${name} NUMBER`}`,
     title: is('overloaded'),
     cause: () => 'More replicas have not answered more requests',
     advice: () => ['Look at what the replicas wait for, such as a database.'],
@@ -194,7 +194,7 @@ function wayOut(about: ReplicasCase): string {
   const { name, replicas } = about
   if (failsEverywhere(about) && replicas.hosts.length) return 'Repair the service'
   const lower = isSetByHand(replicas)
-    ? say`run muster scale ${name} with a lower number`
+    ? say`run ${shell`muster scale ${name}`} with a lower number`
     : replicas.desired === replicas.min && say`lower services.${name}.scale`
   const ways = [
     hostsWith(about, 'no-memory').length > 0 && 'free some memory',

@@ -9,6 +9,7 @@ import {
   is,
   ofPool,
   say,
+  shell,
 } from '../../../../base/tools/index.ts'
 import { checksOnlyPort, poolText, titleOf } from '../cases.ts'
 import type { Facts } from '../facts.ts'
@@ -59,7 +60,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     subject: ({ pool }) => pool,
     isSymptom: true,
     sentence: fields =>
-      say`${count(fields.failed, 'request')} for pool ${titleOf(fields.facts, fields.pool)} failed in the last 10 s; to see which: muster logs access${ifKnown`. ${failureCause(fields)}`}`,
+      say`${count(fields.failed, 'request')} for pool ${titleOf(fields.facts, fields.pool)} failed in the last 10 s; to see which: ${shell`muster logs access`}${ifKnown`. ${failureCause(fields)}`}`,
     title: ofPool(has('errors')),
     cause: fields => failureCause(fields) ?? 'No cause is known',
     advice: () => ['See which requests fail.', 'muster logs access'],

@@ -172,8 +172,8 @@ export const SERVER_ALERTS = {
             ? addressUseText(addresses)
             : count(sessions, 'open session')
         if (isOff(about))
-          return say`${wasDrained(about)} and is off; to undo: muster drain --undo ${server}`
-        return say`${wasDrained(about)}: ${left}${ifKnown`, no answer from ${silent}`}; to undo: muster drain --undo ${server}`
+          return say`${wasDrained(about)} and is off; to undo: ${shell`muster drain --undo ${server}`}`
+        return say`${wasDrained(about)}: ${left}${ifKnown`, no answer from ${silent}`}; to undo: ${shell`muster drain --undo ${server}`}`
       },
       cause: ({ name, drain }) =>
         say`${name} was drained by ${drain.by}${ifKnown`: ${quoteLine(drain.reason)}`}`,

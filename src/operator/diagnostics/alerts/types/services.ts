@@ -125,7 +125,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
   frozen: {
     level: 'error',
     sentence: about =>
-      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) is stopped by a signal or a debugger; to continue it: kill -CONT ${about.service.pid}`,
+      say`${nameAndTraffic(about)}: the process of ${serviceName(about)} (pid ${about.service.pid}) is stopped by a signal or a debugger; to continue it: ${shell`kill -CONT ${about.service.pid}`}`,
     title: is('frozen'),
     cause: ({ name }) => say`A signal or a debugger has stopped the process of ${name}`,
     advice: ({ service }) => [
@@ -151,7 +151,7 @@ export const ENVIRONMENT_ALERTS = typesOf<Named & EnvironmentDifference>('servic
     // Some variables are meant to differ, and Muster cannot know which.
     level: 'notice',
     sentence: ({ name, variables, groups }) =>
-      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}. If they should be equal, correct env or env_file, then run: muster restart ${name} --everywhere`,
+      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}. If they should be equal, correct env or env_file, then run: ${shell`muster restart ${name} --everywhere`}`,
   },
 })
 
@@ -176,7 +176,7 @@ function endedSentence(about: ServiceCase): string {
   const { name, pool, reason, stateAgeMs } = about.service
   const subject = pool === undefined ? say`${name}` : theService(about)
   const host = about.member?.name === about.facts.node ? undefined : about.member?.name
-  return say`${subject} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself. To start it: muster restart ${name}${ifKnown` --on ${host}`}`
+  return say`${subject} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself. To start it: ${shell`muster restart ${name}`}${host ? shell` --on ${host}` : ''}`
 }
 
 function restartedSentence(about: ServiceCase): string {
