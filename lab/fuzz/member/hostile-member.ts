@@ -233,9 +233,9 @@ export class HostileMember implements AsyncDisposable {
   #tags(): Record<string, string> {
     const { random } = this.#config
     const number = (max: number) => extremeNumber(random, 0, max)
-    const counts = [...'abnrscmfegk'].map(
-      letter => `${letter}${number(chosen([3, 64, 1_000], random))}`,
-    )
+    const counts = 'abnrscmfegk'
+      .split('')
+      .map(letter => `${letter}${number(chosen([3, 64, 1_000], random))}`)
     const all = {
       role: chosen(['balancer', 'backend'], random),
       'pool.web': chosen(['', '3000', '1-65535', '3000*256', '20000-20511!', '7946?'], random),

@@ -1,7 +1,7 @@
 /** A new ring key is a clean start, because a thief may have had the old one (docs/keys.md). */
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { poll, sleep } from '../../base/tools/index.ts'
+import * as z from 'zod'
+import { poll, sleep, StateFile } from '../../base/tools/index.ts'
 import type { DockerProvider } from '../../balancer/providers/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
@@ -14,7 +14,8 @@ const RETURN_MS = 60_000
 
 /** @throws the system's error if a file cannot be deleted */
 export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
-  for (const name of LEARNED_FILES) await rm(join(config.state_dir, name), { force: true })
+  for (const name of LEARNED_FILES)
+    await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
     {},
     'the ring key is new, so drains, numbers of muster scale, deploy numbers and the clocks of gossip are discarded',

@@ -19,7 +19,7 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
     level: 'warning',
     title: has('open ports'),
     sentence: ({ problem }) =>
-      say`the ports of this host's servers are open to everybody, because Muster cannot load its nft table (${problem}). It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false`,
+      say`the ports of this host's servers are open to everybody, because Muster cannot load the table of its firewall (${problem}). It needs the package nftables, and root or NET_ADMIN. If another firewall closes the ports, set firewall.enabled: false`,
   },
   'ports-announced': {
     topic: 'host',

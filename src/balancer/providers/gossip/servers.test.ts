@@ -32,3 +32,13 @@ test('the servers of a host that has missed a deploy are outdated before the hos
   expect(outdatedOf(900, 't950', 't900O')).toEqual(['web-2']) // web-2 has heard of the deploy first
   expect(outdatedOf(950, 't4000000000', 't950')).toEqual([]) // a tag makes no other host outdated
 })
+
+test('invented members at one address get a limited number of servers, and take none from a later host', () => {
+  const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
+  const memberAt = (ip: string, name: string, ports: string) =>
+    ({ name, ip, tags: { 'pool.web': ports }, status: 'alive' }) as unknown as SerfMember
+  const invented = Array.from({ length: 100 }, (_, n) => memberAt('10.0.0.6', `x${n}`, '1-512'))
+  const servers = view.serversOf([...invented, memberAt('10.0.0.1', 'web-1', '3000')], () => 0)
+  expect(servers).toHaveLength(1_025)
+  expect(servers.at(-1)?.name).toBe('web-1')
+})

@@ -60,6 +60,11 @@ export class StateFile<T> {
     })
   }
 
+  /** Deletes the file, if there is one. @throws the system's error */
+  delete(): Promise<void> {
+    return this.#writes.run(() => rm(this.#path, { force: true }))
+  }
+
   /** Resolves when all writes so far have ended. Never rejects. */
   whenWritten(): Promise<void> {
     return this.#writes.run(() => Promise.resolve())

@@ -78,3 +78,9 @@ test('a retired key can be installed again, the primary key cannot be retired, a
   cluster.install(key(5))
   expect([cluster.keys, cluster.retired.length]).toEqual([[key(0), key(5)], 7])
 })
+
+test('a member cannot install keys without end', () => {
+  const keyring = new Keyring(Array.from({ length: 64 }, (_, n) => new Uint8Array(16).fill(n)))
+  expect(() => keyring.install(new Uint8Array(16).fill(64))).toThrow('full')
+  expect(() => keyring.install(new Uint8Array(16).fill(63))).not.toThrow()
+})

@@ -89,3 +89,10 @@ test('an old answer does not call a service ready that the tags have withdrawn',
   tags['pool.web'] = ''
   expect(others.lastAnswers().get('m0')?.services).toEqual([])
 })
+
+test('large answers of invented members are not all kept', async () => {
+  const services = [{ ...SERVICE, reason: 'x'.repeat(400_000) }]
+  const { others, stay } = ringOf(100, {}, () => ({ ...WELL, services }))
+  await stay(10)
+  expect(others.lastAnswers().size).toBe(10)
+})
