@@ -23,6 +23,7 @@ const SAMPLES: Readonly<Record<string, unknown>> = {
   profile: 'wan',
   encrypt: KEY,
   balancer_key: Buffer.alloc(32, 99).toString('base64'),
+  allow_commands_from: '10.0.0.1',
   keyring: '/keyring.json',
   key_grace: '24h',
   snapshot: '/elsewhere',
