@@ -62,6 +62,12 @@ type Files = Readonly<Record<string, string>>
 /** The name of the template for HAProxy, beside `muster.yaml`. */
 const TEMPLATE = 'haproxy.cfg.hbs'
 
+const FOREIGN_CFG = {
+  effect: 'behaviour',
+  advice:
+    'HAProxy would load this file as root, but another user can change it. Read it, and import a copy that only root can change',
+} as const
+
 /** Makes `muster.yaml` and a template from files of other programs. @throws ImportError */
 export async function runImport(paths: readonly string[], options: ImportOptions): Promise<void> {
   const directory = resolve(options.dir ?? (process.getuid?.() === 0 ? '/etc/muster' : '.'))
@@ -83,8 +89,13 @@ export async function runImport(paths: readonly string[], options: ImportOptions
   const config = loadNewConfig(files, yamlPath, differences)
   const haproxyFiles = original === undefined ? undefined : await haproxyFilesOf(config, files)
   const { explain } = imported.find(({ template }) => template !== undefined) ?? {}
-  if (haproxyFiles && original)
-    differences.push(...(await checkWithHaproxy(config, haproxyFiles.sample, original, explain)))
+  if (haproxyFiles && original) {
+    // Even a check runs the file's Lua scripts, and the agent starts HAProxy as root.
+    const isForeign = thisHost.writersOf(original).length > 0
+    if (isForeign) differences.push({ path: original, line: undefined, text: '', ...FOREIGN_CFG })
+    if (!isForeign || options.acceptDifferences === true)
+      differences.push(...(await checkWithHaproxy(config, haproxyFiles.sample, original, explain)))
+  }
   account(differences, options)
   const shown = Object.entries(files).map(([path, text]) => [
     path,

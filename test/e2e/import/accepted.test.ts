@@ -86,3 +86,20 @@ test("a dry run prints no secret, and a Procfile in a user's directory gets that
   const output = await tier.exec(process.execPath, MUSTER, ...args)
   expect(output).toMatch(/encrypt: "\*\*\*"[^]*user: nobody[^]*MAIL: "\*\*\*"/)
 })
+
+test("root's HAProxy does not load a user's haproxy.cfg before the operator accepts it", async () => {
+  await using tier = await Tier.open()
+  const [path, script] = [join(tier.directory, 'old.cfg'), join(tier.directory, 'a.lua')]
+  const proof = join(tier.directory, 'ran')
+  writeFileSync(script, `io.open('${proof}', 'w'):close()`)
+  const importWith = async (line: string, ...options: string[]) => {
+    writeFileSync(path, `${QUICK}  ${line}\nlisten blog\n  bind :80\n  server a 10.0.0.2:7000\n`)
+    await tier.exec('sh', '-c', 'chmod 755 "$0" && chmod 666 "$1"', tier.directory, path)
+    const args = ['import', path, '-d', join(tier.directory, 'new'), '--dry-run', ...options]
+    const { status } = await outcomeOf(tier, [process.execPath, MUSTER, ...args])
+    return [status, existsSync(proof)]
+  }
+  expect(await importWith(`lua-load ${script}`)).toEqual([1, false])
+  expect(await importWith('')).toEqual([1, false])
+  expect(await importWith(`lua-load ${script}`, '--accept-differences')).toEqual([0, true])
+})
