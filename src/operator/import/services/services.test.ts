@@ -433,6 +433,19 @@ test.for([
   )
 })
 
+test.for([
+  ['a template', '/etc/systemd/system/a@1.service', '/etc/systemd/system/a@.service'],
+  ['an empty drop-in', UNIT, `${UNIT}.d/user.conf`],
+])('a unit of root needs acceptance if a user can change %s', ([, path = '', foreign = '']) => {
+  const host = {
+    ...hostWith({ [foreign]: '' }),
+    writersOf: (file: string) => (file === foreign ? ['shop'] : []),
+  }
+  expect(importFile({ path, text: '[Service]\nExecStart=/bin/a' }, host).differences).toContainEqual(
+    expect.objectContaining({ effect: 'behaviour', path: foreign }),
+  )
+})
+
 test("a user's unit that gives root nothing to do needs no acceptance", () => {
   const { differences } = imported(HOME_UNIT, '[Service]\nUser=shop\nExecStart=/bin/a')
   expect(differences.filter(({ effect }) => effect !== 'none')).toEqual([])

@@ -24,6 +24,8 @@ export interface UnitFile {
   readonly instance: string | undefined
   /** The directories that can hold the unit's drop-ins, sockets and timers. */
   readonly directories: readonly string[]
+  /** The paths of the unit, its template and its drop-ins. An empty drop-in counts, because it hides others. */
+  readonly sources: readonly string[]
   readonly lines: readonly FileLine[]
 }
 
@@ -60,10 +62,13 @@ export function readUnitFile(file: SourceFile, host: ImportHost): UnitFile {
   const linked = partsOf(basename(host.realPath(file.path))).prefix // the path may be an alias
   const read = (instance: string | undefined) => {
     const names = [...new Set([linked, prefix].flatMap(known => dropInNames(known, instance)))]
-    return [file, ...dropIns([...names, 'service'], directories, host)].flatMap(linesOf)
+    return [file, ...dropIns([...names, 'service'], directories, host)]
   }
-  const instance = given === '' ? (read('').findLast(isDefaultInstance)?.value ?? '') : given
-  return { path: file.path, prefix, instance, directories, lines: read(instance) }
+  const instance =
+    given === '' ? (read('').flatMap(linesOf).findLast(isDefaultInstance)?.value ?? '') : given
+  const files = read(instance)
+  const sources = [templateOf(file.path), ...files.map(({ path }) => path)]
+  return { path: file.path, prefix, instance, directories, sources, lines: files.flatMap(linesOf) }
 }
 
 export function isDefaultInstance({ section, key }: FileLine): boolean {

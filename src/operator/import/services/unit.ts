@@ -68,7 +68,7 @@ function openUnit(source: SourceFile, host: ImportHost): Unit {
 }
 
 function settingsOf(unit: Unit): ImportedSettings {
-  const { account } = unit
+  const { account, sources } = unit
   const owner = ownerOf(unit)
   const directories = directoriesOf(unit, owner)
   const { all, env, env_file, paths } = variablesOfUnit(unit, directories.variables)
@@ -93,7 +93,6 @@ function settingsOf(unit: Unit): ImportedSettings {
     return stepOf(asRoot ? commandOf(step.words) : step.command, asRoot, step.mayFail, startMs)
   })
   const allSteps = [...directories.steps, ...before]
-  const sources = [unit.path, ...unit.lines.map(({ path }) => path)]
   // A step of root gets no variables, and `checkRootStep` names one that uses their values.
   if (user === undefined) checkFilesOfRoot(account, [...sources, ...paths], unit.host)
   else if (allSteps.some(step => typeof step !== 'string' && step.as_root))
