@@ -4,7 +4,7 @@ import { parseEnvFile } from '../../../base/tools/index.ts'
 import { LineAccount, type FileLine, row } from './account.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
-  checkFilesOfRoot,
+  checkWriters,
   listenerIn,
   portIn,
   serviceName,
@@ -50,7 +50,7 @@ export function importProcfile({ path, text }: SourceFile, host: ImportHost): Im
   const ports = portsOf(commands, portIn(variables['PORT']) ?? WEB_PORT)
   const user = userForFile(account, path, host, 'none')
   if (user === undefined && Object.keys(variables).length > 0)
-    checkFilesOfRoot(account, [`${cwd}/.env`], host)
+    checkWriters(account, [`${cwd}/.env`], host)
   const services = new Map<string, ImportedSettings>()
   for (const [name, line] of commands) {
     const listener = ports.get(name)

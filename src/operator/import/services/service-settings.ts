@@ -87,22 +87,23 @@ export function userForFile(
 }
 
 /**
- * Reports each file that a user other than root can change. Call it for files that define commands which
- * run as root.
+ * Reports each file that would give its writers the rights of another user.
+ * @param user the user whose rights the files get. The default is root
  */
-export function checkFilesOfRoot(
+export function checkWriters(
   account: LineAccount,
   paths: readonly string[],
   host: ImportHost,
+  user = 'root',
 ): void {
   for (const path of new Set(paths)) {
-    const writers = host.writersOf(path)
+    const writers = host.writersOf(path).filter(writer => writer !== user)
     if (writers.length === 0) continue
     const who = writers.find(writer => writer !== undefined) ?? 'other users than root'
     account.name(
       path,
       'behaviour',
-      `A service or a step would run as root, but ${who} can change this file. Read it, and import a copy that only root can change`,
+      `A command would run, or a file would be read, as ${user}, but ${who} can change this file. Read it, and import a copy that only root can change`,
     )
   }
 }

@@ -446,8 +446,22 @@ test.for([
   )
 })
 
+test.for([
+  [HOME_UNIT, '[Service]\nUser=postgres\nExecStart=/bin/a'],
+  [HOME_UNIT, '[Service]\nUser=shop\nExecStart=/bin/a\nEnvironmentFile=/root/secrets'],
+  ['/home/shop/Procfile', '[program:a]\nuser=postgres\ncommand=a'],
+])(
+  "a user's file gets no other user's rights without acceptance: %s with %j",
+  ([path = '', text = '']) => {
+    expect(imported(path, text, { '/root/secrets': 'A=1' }).differences).toContainEqual(
+      expect.objectContaining({ effect: 'behaviour', path }),
+    )
+  },
+)
+
 test("a user's unit that gives root nothing to do needs no acceptance", () => {
-  const { differences } = imported(HOME_UNIT, '[Service]\nUser=shop\nExecStart=/bin/a')
+  const text = '[Service]\nUser=shop\nExecStart=/bin/a\nEnvironmentFile=/home/shop/env'
+  const { differences } = imported(HOME_UNIT, text, { '/home/shop/env': 'A=1' })
   expect(differences.filter(({ effect }) => effect !== 'none')).toEqual([])
 })
 

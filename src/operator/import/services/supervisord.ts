@@ -4,7 +4,7 @@ import { shell } from '../../../base/tools/index.ts'
 import { LineAccount, type LeftOut, type FileLine, Refusal, row } from './account.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
-  checkFilesOfRoot,
+  checkWriters,
   commandOf,
   filesLike,
   guessPort,
@@ -139,12 +139,9 @@ export function importSupervisord(file: SourceFile, host: ImportHost): Imported 
       stopped.add(`${group}:*`)
     }
   }
-  if ([...services.values()].some(({ user }) => user === undefined))
-    checkFilesOfRoot(
-      account,
-      [file, ...more].map(({ path }) => path),
-      host,
-    )
+  const paths = [file, ...more].map(({ path }) => path)
+  for (const user of new Set([...services.values()].map(({ user }) => user as string | undefined)))
+    checkWriters(account, paths, host, user)
   const differences = [...own.close(() => []), ...account.close(({ section }) => leftOutIn(section))]
   if (services.size === 0 && differences.every(({ effect }) => effect !== 'refused'))
     differences.push({

@@ -4,7 +4,7 @@ import { shell } from '../../../base/tools/index.ts'
 import { LineAccount, type FileLine, Refusal } from './account.ts'
 import type { ImportHost, Imported, ImportedSettings, SourceFile } from '../imported.ts'
 import {
-  checkFilesOfRoot,
+  checkWriters,
   commandOf,
   durationOf,
   guessPort,
@@ -93,10 +93,12 @@ function settingsOf(unit: Unit): ImportedSettings {
     return stepOf(asRoot ? commandOf(step.words) : step.command, asRoot, step.mayFail, startMs)
   })
   const allSteps = [...directories.steps, ...before]
+  const hasRootStep = allSteps.some(step => typeof step !== 'string' && step.as_root)
+  // Root reads a file of variables for the service, unless the file is the user's own.
+  const hasRootRead = paths.some(path => unit.host.writersOf(path).join() !== user)
+  checkWriters(account, sources, unit.host, hasRootStep || hasRootRead ? 'root' : user)
   // A step of root gets no variables, and `checkRootStep` names one that uses their values.
-  if (user === undefined) checkFilesOfRoot(account, [...sources, ...paths], unit.host)
-  else if (allSteps.some(step => typeof step !== 'string' && step.as_root))
-    checkFilesOfRoot(account, sources, unit.host)
+  if (user === undefined) checkWriters(account, paths, unit.host)
   const listener = main && guessPort(account, main.line, main.words, all)
   const ignoresPipe = account.convert(unit.last('IgnoreSIGPIPE'), isTrue) ?? true
   const restart = restartOf(unit, main?.mayFail === true, ignoresPipe)
