@@ -1,5 +1,5 @@
 /** Finds out which balancers are active for one address, from reports that come late or not at all. Pure. */
-import type { VipReport, Offer, Other } from './report.ts'
+import { NAME_CHARS_MAX, type Offer, type Other, OTHERS_MAX, type VipReport } from './report.ts'
 import type { AddressProblem, Move, MoveCause } from './status.ts'
 
 /** A balancer's statement that it is the active balancer for the address. */
@@ -69,7 +69,9 @@ export class ActiveBalancers {
   }
 
   noteConflict(active: readonly string[], atMs: number): void {
-    this.#conflict = { active: [...active].sort(), atMs }
+    // Any member can add names by gossip. Other balancers would refuse a report that exceeds its limits.
+    const names = active.slice(0, OTHERS_MAX + 1).map(name => name.slice(0, NAME_CHARS_MAX))
+    this.#conflict = { active: names.sort(), atMs }
   }
 
   /** Returns the last conflict, in which several balancers were active. It expires after ten minutes. */

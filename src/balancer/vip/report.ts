@@ -14,7 +14,9 @@ export const OTHERS_MAX = 15
  */
 export const FORGET_AFTER_MS = 24 * 3_600_000
 
-const name = z.string().max(128)
+export const NAME_CHARS_MAX = 128
+
+const name = z.string().max(NAME_CHARS_MAX)
 const number = z.number().min(0)
 /**
  * An IP address in canonical form. The check is strict, because the text is written into keepalived's

@@ -234,3 +234,16 @@ test('keepalived gets a name, so that it asks no name server for one', () => {
   const settings = { directory: '/run', user: 'root', intervalMs: 1_000, haproxyCheck: undefined }
   expect(keepalivedText({ ...settings, instances: [] })).toMatch(/^ {2}router_id \w+$/m)
 })
+
+test.for([
+  ['many names', Array.from({ length: 20 }, (_, index) => `fake-${index}`)],
+  ['a long name', ['x'.repeat(200)]],
+] as const)('other balancers can still read the report after forged claims with %s', ([, names]) => {
+  const election = backup()
+  for (const nowMs of [0, 1_000]) {
+    const gossipClaims = names.map(node => ({ node, heardAtMs: nowMs }))
+    election.decide(view([other(2)], { hasAddress: true, gossipClaims }), nowMs)
+  }
+  const sent = { ...READY, version: 1, addresses: [election.report(1_000)] }
+  expect(report.parse(sent).addresses[0]?.conflict).toBeDefined()
+})
