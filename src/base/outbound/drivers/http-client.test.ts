@@ -42,6 +42,16 @@ test.each<[string, RequestListener, RegExp]>([
     /more than 50000 items$/,
   ],
   [
+    'a long list inside an item',
+    (_, response) => response.end(JSON.stringify([{ Checks: Array(60_000).fill(0) }])),
+    /more than 50000 items$/,
+  ],
+  [
+    'many short lists',
+    (_, response) => response.end(JSON.stringify(Array(1_000).fill(Array(1_000).fill(0)))),
+    /more than 250000 items$/,
+  ],
+  [
     'an upgrade',
     (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
     /has closed the connection$/,

@@ -12,10 +12,12 @@ import { localPortProblem } from './local-port.ts'
 /** The default size limit of an answer. Consul's answer for 5,000 instances has about 10 MiB. */
 const ANSWER_BYTES_MAX = 32 * 2 ** 20
 /**
- * The maximum number of items in an answer. Validating a million items would block the agent for many
+ * The maximum number of items in one array or object. Validating a million items would block the agent for many
  * seconds. The limit is still high, because Swarm also lists tasks that have ended.
  */
 const ITEMS_MAX = 50_000
+/** The limit for all arrays of an answer together. The schema needs over 1 kB for each invalid item. */
+const ALL_ITEMS_MAX = 250_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /**
  * Only secrets of at least this length are hidden. A shorter secret could match any word of an answer.
@@ -309,20 +311,27 @@ function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   } catch {
     throw new GarbageError(`${endpoint} answers no JSON, but ${quoteLine(text.slice(0, 200))}`)
   }
-  if (itemsIn(json) > ITEMS_MAX)
-    throw new GarbageError(`${endpoint} answers more than ${ITEMS_MAX} items`)
+  const limit = exceededLimit(json)
+  if (limit !== undefined) throw new GarbageError(`${endpoint} answers more than ${limit} items`)
   const parsed = schema.safeParse(json)
   if (parsed.success) return parsed.data
   const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
   throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
 }
 
-/** Returns the size of the largest array or object in the top `levels` levels of the JSON. */
-function itemsIn(json: unknown, levels = 3): number {
-  if (Array.isArray(json)) return json.length
-  if (typeof json !== 'object' || json === null || levels === 0) return 0
-  const values = Object.values(json)
-  return values.reduce<number>((max, value) => Math.max(max, itemsIn(value, levels - 1)), values.length)
+/** Returns the limit of items that the JSON exceeds, at any depth. Undefined if it exceeds none. */
+function exceededLimit(json: unknown): number | undefined {
+  let allItems = 0
+  for (const open = [json]; open.length > 0; ) {
+    const value = open.pop()
+    if (typeof value !== 'object' || value === null) continue
+    const items: unknown[] = Array.isArray(value) ? value : Object.values(value)
+    if (items.length > ITEMS_MAX) return ITEMS_MAX
+    if (Array.isArray(value)) allItems += items.length
+    if (allItems > ALL_ITEMS_MAX) return ALL_ITEMS_MAX
+    for (const item of items) open.push(item)
+  }
+  return undefined
 }
 
 /**
