@@ -137,3 +137,15 @@ test('a token that a good answer repeats can be hidden, and a request can have a
     /more than 1 MiB$/,
   )
 })
+
+test('a secret is hidden also inside JSON, and if another header has a part of it', async () => {
+  const address = await serve(({ url }, response) =>
+    response.writeHead(Number(url?.slice(1))).end(JSON.stringify({ message: 'tenant-1:pass"word' })),
+  )
+  const headers = { 'x-scope-orgid': 'tenant-1', authorization: 'Bearer tenant-1:pass"word' }
+  const endpoints = [toEndpoint(address, 80, false)]
+  const client = new HttpClient(systemClock, () => Promise.resolve({ endpoints, tls: {}, headers }))
+  const ask = (path: string) => client.ask({ path, signal, hidesSecrets: true }, z.unknown())
+  await expect(ask('/401')).rejects.toThrow('401: "***"')
+  expect((await ask('/200')).value).toEqual({ message: '***' })
+})

@@ -354,6 +354,10 @@ function withoutSecrets(text: string, secrets: readonly string[]): string {
   return secrets.reduce((rest, secret) => rest.replaceAll(secret, HIDDEN), text)
 }
 
+/**
+ * Returns the secrets, also as JSON spells them. The longest comes first, because hiding a part of a
+ * secret would leave its rest visible.
+ */
 function secretsOf({ headers }: Connection): string[] {
   const secrets = Object.values(headers).flatMap(value => {
     const [, scheme, secret = value] = /^(Basic|Bearer|ApiKey) (.*)/.exec(value) ?? []
@@ -365,5 +369,8 @@ function secretsOf({ headers }: Connection): string[] {
         .replace(/^[^:]*:/, ''),
     ]
   })
-  return secrets.filter(secret => secret.length >= SECRET_LENGTH_MIN)
+  return secrets
+    .filter(secret => secret.length >= SECRET_LENGTH_MIN)
+    .flatMap(secret => [secret, JSON.stringify(secret).slice(1, -1)])
+    .sort((a, b) => b.length - a.length)
 }
