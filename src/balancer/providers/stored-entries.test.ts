@@ -96,3 +96,7 @@ test('any value becomes an entry or one short line', () => {
     }),
   )
 })
+
+test('a newline in the path of a URL is only a part of the path, so it starts no slow search', () => {
+  expect(read('http://10.0.0.1:8080/a\nb')).toMatchObject({ entry: { host, port: 8080 } })
+})

@@ -116,7 +116,7 @@ function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry 
   const fields = parsed.data
   const { serviceEndpoint, Addr, url, address, ip, host, sslPort } = fields
   const written = [serviceEndpoint?.host, Addr, url, address, ip, host].flatMap(text => text || [])
-  const [first = /[^/]*:\d+$/.exec(name.slice(-300))?.[0] ?? '', ...others] = written
+  const [first = /(?:^|\/)([^/]*:\d+)$/.exec(name.slice(-300))?.[1] ?? '', ...others] = written
   const place = readAddress(first, usesTls)
   if (typeof place === 'string') return place
   const port = (usesTls ? sslPort : undefined) ?? serviceEndpoint?.port ?? fields.port ?? place.port
@@ -135,8 +135,9 @@ function toEntry(name: string, document: object, usesTls: boolean): ParsedEntry 
 }
 
 function readAddress(text: string, usesTls: boolean) {
+  // The pattern matches any text. One that can fail would try each split, for 5 ms with one entry.
   const [, written = 'tcp', authority = '', path = ''] =
-    /^(?:(\w{1,9}):\/\/)?([^/?#]*)(.*)$/.exec(text) ?? []
+    /^(?:(\w{1,9}):\/\/)?([^/?#]*)(.*)$/s.exec(text) ?? []
   const scheme = written.toLowerCase()
   const poolScheme = usesTls ? 'https' : 'http'
   if (scheme !== 'tcp' && scheme !== poolScheme)
