@@ -1,5 +1,13 @@
-import { JobQueue, messageOf, quoteLine, type Scope, sleep } from '../../../base/tools/index.ts'
+import {
+  groupBy,
+  JobQueue,
+  messageOf,
+  quoteLine,
+  type Scope,
+  sleep,
+} from '../../../base/tools/index.ts'
 import type { From } from '../../pool/schema.ts'
+import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import type { Entries, Entry, Registry } from '../registry.ts'
 import { followRegistry } from '../registry-provider.ts'
@@ -81,7 +89,7 @@ class DnsRegistry implements Registry {
       .filter(({ name }) => name !== '')
       .map(record => ({ ...record, name: record.name.toLowerCase() }))
       .sort((a, b) => a.name.localeCompare(b.name) || a.port - b.port)
-    const problems = await this.#lookUp([...new Set(records.map(({ name }) => name))], servers)
+    const problems = await this.#lookUp(records, servers)
     const first = Math.min(...records.map(({ priority }) => priority))
     const entries = records.flatMap(({ name, port, priority, weight }) =>
       (this.#targets.get(name)?.ips ?? []).map(
@@ -102,8 +110,10 @@ class DnsRegistry implements Registry {
   /**
    * Resolves the SRV targets to addresses. If a lookup fails, the target keeps its previous addresses.
    * @returns an error text for each target that has no address
+   * @throws if there would be too many entries. Each record is multiplied by the addresses of its
+   *   target, so two answers can stand for millions
    */
-  async #lookUp(names: readonly string[], servers: NameServers): Promise<string[]> {
+  async #lookUp(records: readonly SrvRecord[], servers: NameServers): Promise<string[]> {
     const { clock } = this.#context
     const queue = new JobQueue(LOOKUPS_MAX)
     const before = this.#targets
@@ -128,7 +138,15 @@ class DnsRegistry implements Registry {
         return known === undefined ? messageOf(failure) : undefined
       }
     }
-    const problems = await Promise.all(names.map(name => queue.run(() => lookUp(name))))
+    let entryCount = 0
+    const lookUpAndCount = async ([name, ofTarget]: [string, SrvRecord[]]) => {
+      const problem = entryCount > ENTRIES_MAX ? undefined : await lookUp(name)
+      entryCount += ofTarget.length * (targets.get(name)?.ips.length ?? 0)
+      return problem
+    }
+    const groups = [...groupBy(records, ({ name }) => name)]
+    const problems = await Promise.all(groups.map(group => queue.run(() => lookUpAndCount(group))))
+    if (entryCount > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} entries`)
     this.#targets = targets
     return problems.filter(problem => problem !== undefined)
   }

@@ -1,0 +1,43 @@
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { test } from 'vitest'
+import { untilListed, untilUnknown } from '../../../../test/support/follow-provider.ts'
+import { Scope, systemClock, systemRandom } from '../../../base/tools/index.ts'
+import type { PoolContext } from '../provider.ts'
+import { startDnsProvider } from './dns-provider.ts'
+
+const SRV = 33
+const QUESTION_NAME = [0xc0, 12]
+
+/** Answers with `count` ports of one target, or with `count` addresses. */
+function answerTo(query: Buffer, count: number): Buffer {
+  const question = query.subarray(12, query.indexOf(0, 12) + 5)
+  const type = question.readUInt16BE(question.length - 4)
+  const records = Array.from({ length: count }, (_, i) => {
+    const data = type === SRV ? [0, 0, 0, 1, 1, i, ...QUESTION_NAME] : [10, 0, 1, i]
+    return [...QUESTION_NAME, 0, type, 0, 1, 0, 0, 0, 0, 0, data.length, ...data]
+  })
+  const header = [...query.subarray(0, 2), 0x81, 0x80, 0, 1, 0, count, 0, 0, 0, 0]
+  return Buffer.from([...header, ...question, ...records.flat()])
+}
+
+test('SRV records that multiply to too many servers are refused before they are held', async () => {
+  await using scope = new Scope()
+  let count = 110
+  const server = createSocket('udp4').bind(0, '127.0.0.1')
+  scope.defer(() => void server.close())
+  server.on('message', (query, { port, address }) => server.send(answerTo(query, count), port, address))
+  await once(server, 'listening')
+  const context = {
+    clock: systemClock,
+    random: systemRandom,
+    pool: 'web',
+    lastServers: [],
+    settings: { dns: { address: [`127.0.0.1:${server.address().port}`] } },
+  } as unknown as PoolContext
+  const from = { name: 'web.test', type: 'SRV', interval: 50, hold: 3_600_000 } as const
+  const provider = await startDnsProvider(from, context, scope)
+  await untilUnknown(provider, /10000/)
+  count = 1
+  await untilListed(provider, ['10.0.1.0:256 ready'])
+})
