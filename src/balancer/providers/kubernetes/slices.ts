@@ -83,11 +83,13 @@ export function toEntries(
 ): Entries {
   const portName = portNameOf(service, wanted)
   const refused: string[] = []
+  const family = service.ipFamilies?.[0]
+  const first = slices.some(({ addressType }) => addressType === family) ? family : undefined
   const usable = slices.flatMap(slice => {
     const { metadata, ports, unreadable } = slice
     if (unreadable > 0)
       refused.push(`slice ${quoteLine(metadata.name)} has an endpoint of another form`)
-    const endpoints = inFirstFamily(slice, service, slices)
+    const endpoints = inFirstFamily(slice, first)
     const port = ports.find(({ name }) => (name ?? '') === portName)?.port ?? undefined
     if (port !== undefined || portName === undefined) return [{ endpoints, port }]
     for (const { pod, host } of endpoints)
@@ -111,13 +113,10 @@ export function toEntries(
 /**
  * Returns a slice's endpoints, but leaves out pods in the service's second IP family. A dual-stack
  * service lists each pod twice.
+ * @param first the service's first IP family. Undefined if no slice has it
  */
-function inFirstFamily(
-  slice: Slice,
-  { ipFamilies: [first] = [] }: KubernetesService,
-  all: readonly Slice[],
-) {
-  const isSecond = slice.addressType !== first && all.some(({ addressType }) => addressType === first)
+function inFirstFamily(slice: Slice, first: string | undefined) {
+  const isSecond = first !== undefined && slice.addressType !== first
   return isSecond ? slice.endpoints.filter(({ pod }) => pod === undefined) : slice.endpoints
 }
 
