@@ -52,6 +52,11 @@ test.each<[string, RequestListener, RegExp]>([
     /more than 250000 items$/,
   ],
   [
+    'a flood of objects, which is not even parsed,',
+    (_, response) => response.end(`[${'{},'.repeat(2e6)}`),
+    /more than 1000000 items$/,
+  ],
+  [
     'an upgrade',
     (_, response) => response.writeHead(101, { connection: 'upgrade', upgrade: 'x' }).end(),
     /has closed the connection$/,

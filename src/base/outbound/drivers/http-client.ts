@@ -18,6 +18,8 @@ const ANSWER_BYTES_MAX = 32 * 2 ** 20
 const ITEMS_MAX = 50_000
 /** The limit for all arrays of an answer together. The schema needs over 1 kB for each invalid item. */
 const ALL_ITEMS_MAX = 250_000
+/** The limit of `{` and `[`, checked before `JSON.parse`. That needs 9 s and 1 GB for 32 MiB of `{}`. */
+const BRACKETS_MAX = 1_000_000
 const ERROR_BYTES_MAX = 16 * 2 ** 10
 /**
  * Only secrets of at least this length are hidden. A shorter secret could match any word of an answer.
@@ -305,6 +307,8 @@ function tooLong(endpoint: string, bytesMax = ANSWER_BYTES_MAX): Error {
 }
 
 function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
+  if (hasTooManyBrackets(text))
+    throw new GarbageError(`${endpoint} answers more than ${BRACKETS_MAX} items`)
   let json: unknown
   try {
     json = text.trim() === '' ? undefined : JSON.parse(text)
@@ -317,6 +321,12 @@ function parse<T>(text: string, schema: z.ZodType<T>, endpoint: string): T {
   if (parsed.success) return parsed.data
   const place = quoteLine(parsed.error.issues[0]?.path.join('.'))
   throw new GarbageError(`${endpoint} answers JSON of another form${place ? `, at ${place}` : ''}`)
+}
+
+function hasTooManyBrackets(text: string): boolean {
+  const bracket = /[[{]/g
+  for (let count = 0; count <= BRACKETS_MAX; count++) if (!bracket.test(text)) return false
+  return true
 }
 
 /** Returns the limit of items that the JSON exceeds, at any depth. Undefined if it exceeds none. */
