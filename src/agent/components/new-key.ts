@@ -9,7 +9,7 @@ import type { HostContext, NodeContext } from './context.ts'
 
 /** The files in `state_dir` that hold what other members have said. Gossip resets its own snapshot. */
 const LEARNED_FILES = ['shared-state.json', 'replicas.json']
-/** The time in which the other hosts must get the new key, after the first one has. */
+/** The time in which the other hosts must get the new key, after the first balancer has. */
 const RETURN_MS = 60_000
 
 /** @throws the system's error if a file cannot be deleted */
@@ -41,7 +41,10 @@ export function expelAbsentMembers(
   if (!isKeyNew) return
   scope.run(async signal => {
     // A host that stays alone may be the only one with a wrong key. The site must go on then.
-    await poll(async () => serf.members().length > 1, { pauseMs: 1_000, clock, signal })
+    // The balancers get the key last, and must reach the servers until then.
+    const isRingBack = async () =>
+      serf.members().length > 1 && (balancing !== undefined || firewall.hasBalancerInRing())
+    await poll(isRingBack, { pauseMs: 1_000, clock, signal })
     await sleep(clock, RETURN_MS, signal).catch(() => undefined) // the agent is stopping
     if (signal.aborted) return
     balancing?.expelAbsentMembers()

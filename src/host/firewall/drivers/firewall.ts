@@ -96,6 +96,11 @@ export class Firewall {
     return this.#nextPass
   }
 
+  /** True if another member is a balancer, or an agent that feeds Traefik. */
+  hasBalancerInRing(): boolean {
+    return balancersAfter([], this.sources.members(), 0).length > 0
+  }
+
   /** Stops letting in the balancers that only an earlier agent has seen. */
   async forgetAbsentBalancers(): Promise<void> {
     this.#balancers = []

@@ -1,0 +1,50 @@
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import { expect, onTestFinished, test } from 'vitest'
+import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
+import { Scope } from '../../base/tools/index.ts'
+import { Firewall } from '../../host/firewall/index.ts'
+import { discardLearnedFiles, expelAbsentMembers } from './new-key.ts'
+
+const WEB = { name: 'web-2', ip: '10.0.0.3', tags: {} }
+const LB = { name: 'lb', ip: '10.0.0.1', tags: { role: 'balancer' } }
+const THIEF = { name: 'thief', ip: '10.0.0.9' }
+
+/** Returns a host whose firewall has let `LB` and `THIEF` in, and whose next agent has a new key. */
+async function hostWithNewKey() {
+  const stateDir = mkdtempSync(join(tmpdir(), 'new-key-'))
+  onTestFinished(() => rmSync(stateDir, { recursive: true }))
+  const path = join(stateDir, 'firewall.json')
+  writeFileSync(path, JSON.stringify({ mayHaveTable: false, balancers: [LB, THIEF] }))
+  const host = { config: { state_dir: stateDir }, clock: new VirtualClock(), log: { warn() {} } }
+  await discardLearnedFiles(host as never)
+  return {
+    letIn: () => JSON.parse(readFileSync(path, 'utf8')).balancers.map(({ ip }: typeof LB) => ip),
+    /** Runs an agent for some virtual seconds. `othersAt` returns the other members at a second. */
+    async runAgent(seconds: number, othersAt: (second: number) => object[]) {
+      await using scope = new Scope()
+      let second = 0
+      const config = { stateDir, runDir: stateDir, forgetAfterMs: 86_400_000, feedsTraefik: false }
+      const firewall = await Firewall.open(config, { enabled: false, allow: [] }, host as never)
+      firewall.sources.members = () => othersAt(second) as never
+      scope.run(signal => firewall.watch(signal))
+      const serf = { members: () => [{ name: 'web-1' }, ...othersAt(second)] }
+      const parts = { firewall, docker: { routes: { forgetFormerHosts() {} } } }
+      expelAbsentMembers({ ...host, serf, scope, isKeyNew: true } as never, parts as never)
+      for (; second < seconds; second++) {
+        await setTimeout(0) // lets the promises of this second run
+        host.clock.advance(1_000)
+      }
+    },
+  }
+}
+
+test('a balancer is let in until its turn comes, however long the other hosts take for a new key', async () => {
+  const host = await hostWithNewKey()
+  await host.runAgent(100, () => [WEB])
+  expect(host.letIn()).toContain(LB.ip)
+  await host.runAgent(100, () => [WEB, LB])
+  expect(host.letIn()).toEqual([LB.ip])
+})
