@@ -54,6 +54,4 @@ export interface NodeContext extends HostContext {
   readonly allowed: AllowedMembers
   /** The current ring keys. Undefined without encryption. */
   readonly keyring: Keyring | undefined
-  /** True if the previous agent had none of these keys. A rotation does not count. */
-  readonly isKeyNew: boolean
 }

@@ -89,7 +89,6 @@ export async function startGossip(
     serf,
     gossip,
     keyring,
-    isKeyNew,
     peers,
     tags,
     firstTags,

@@ -32,7 +32,7 @@ async function hostWithNewKey() {
       scope.run(signal => firewall.watch(signal))
       const serf = { members: () => [{ name: 'web-1' }, ...othersAt(second)] }
       const parts = { firewall, docker: { routes: { forgetFormerHosts() {} } } }
-      expelAbsentMembers({ ...host, serf, scope, isKeyNew: true } as never, parts as never)
+      expelAbsentMembers({ ...host, serf, scope } as never, parts as never)
       for (; second < seconds; second++) {
         await setTimeout(0) // lets the promises of this second run
         host.clock.advance(1_000)
@@ -46,5 +46,13 @@ test('a balancer is let in until its turn comes, however long the other hosts ta
   await host.runAgent(100, () => [WEB])
   expect(host.letIn()).toContain(LB.ip)
   await host.runAgent(100, () => [WEB, LB])
+  expect(host.letIn()).toEqual([LB.ip])
+})
+
+test("a thief's place ends although a handover follows the new key at once", async () => {
+  const host = await hostWithNewKey()
+  await host.runAgent(10, () => [LB])
+  expect(host.letIn()).toContain(THIEF.ip)
+  await host.runAgent(100, () => [LB])
   expect(host.letIn()).toEqual([LB.ip])
 })

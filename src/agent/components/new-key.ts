@@ -12,8 +12,9 @@ const LEARNED_FILES = ['shared-state.json', 'replicas.json']
 /** The time in which the other hosts must get the new key, after the first balancer has. */
 const RETURN_MS = 60_000
 
-/** @throws the system's error if a file cannot be deleted */
+/** @throws the system's error if a file cannot be written or deleted */
 export async function discardLearnedFiles({ config, log }: HostContext): Promise<void> {
+  await pendingFileOf(config).write(true)
   for (const name of LEARNED_FILES)
     await new StateFile(join(config.state_dir, name), z.unknown()).delete()
   log.warn(
@@ -27,7 +28,7 @@ export async function discardLearnedFiles({ config, log }: HostContext): Promise
  * key. They cannot go at the start, because the honest hosts get the key one after the other.
  */
 export function expelAbsentMembers(
-  { isKeyNew, serf, clock, scope }: NodeContext,
+  { config, serf, clock, scope }: NodeContext,
   {
     balancing,
     docker,
@@ -38,8 +39,9 @@ export function expelAbsentMembers(
     readonly firewall: Firewall
   },
 ): void {
-  if (!isKeyNew) return
+  const pending = pendingFileOf(config)
   scope.run(async signal => {
+    if ((await pending.read().catch(() => true)) === undefined) return
     // A host that stays alone may be the only one with a wrong key. The site must go on then.
     // The balancers get the key last, and must reach the servers until then.
     const isRingBack = async () =>
@@ -50,5 +52,11 @@ export function expelAbsentMembers(
     balancing?.expelAbsentMembers()
     docker.routes.forgetFormerHosts()
     await firewall.forgetAbsentBalancers()
+    await pending.delete().catch(() => undefined) // the next agent repeats these steps
   })
+}
+
+/** Returns the file that exists from a new key until the absent members are out. An agent may end in between. */
+function pendingFileOf({ state_dir }: HostContext['config']): StateFile<boolean> {
+  return new StateFile(join(state_dir, 'new-key.json'), z.boolean())
 }
