@@ -26,7 +26,8 @@ export function answerFacts(all: Sources): Handlers['GET /v1/facts'] {
   return async ({ what, probe }, { isRestricted }) => {
     const sources =
       isRestricted === true ? { ...all, services: () => all.services().map(withoutOutput) } : all
-    const mayProbe = probe === true && probing < PROBING_MAX
+    // The answer to a probe can have a stack trace.
+    const mayProbe = probe === true && isRestricted !== true && probing < PROBING_MAX
     if (mayProbe) probing++
     // A balancer tells its servers only if the question names some.
     const asked = what === undefined ? { ...sources, balancer: undefined } : sources
@@ -45,7 +46,7 @@ export function answerFacts(all: Sources): Handlers['GET /v1/facts'] {
       })),
       servers: wellLast(servers, ({ state }) => state === 'ready', LISTED_MAX.servers),
       pools: pools.slice(0, LISTED_MAX.pools),
-      environments: environmentsOf(sources).slice(0, LISTED_MAX.services),
+      environments: isRestricted === true ? [] : environmentsOf(sources).slice(0, LISTED_MAX.services),
       sinks: sources.ownSinks(),
       alerts: isRestricted === true ? alerts.map(withoutSentence) : alerts,
     })
