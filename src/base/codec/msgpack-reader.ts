@@ -73,7 +73,11 @@ export class MsgpackReader {
   #readKey(): string {
     const head = this.#readByte()
     const length = this.#readStringLength(head)
-    return length < 0 ? String(this.#readInteger(head)) : textFromBytes(this.#readBytes(length))
+    if (length < 0) return String(this.#readInteger(head))
+    const start = this.#take(length)
+    const key = this.#bytes.toString('utf8', start, this.position)
+    // U+FFFD stands for an invalid byte. The exact way is slower.
+    return key.includes('\ufffd') ? textFromBytes(this.#bytes.subarray(start, this.position)) : key
   }
 
   /** Reads the length of a text or byte string. @returns −1 for any other type */

@@ -11,3 +11,15 @@ export interface Backoff {
 export function backoffMs({ minMs, maxMs }: Backoff, earlierPauses: number): number {
   return Math.min(maxMs, minMs * 2 ** Math.max(0, earlierPauses))
 }
+
+/** Muster is made for 200 servers and their balancers. More members are a crowd, which a member may have invented. */
+const CROWD = { membersMin: 250, pauseMsEach: 2 }
+
+/**
+ * Returns the extra pause between two rounds of work that grows with the number of members. So a crowd
+ * makes an agent slower to react, but leaves it time to answer.
+ * @returns 0 for up to 250 members, and 1,500 for 1,000
+ */
+export function crowdPauseMs(memberCount: number): number {
+  return Math.max(0, memberCount - CROWD.membersMin) * CROWD.pauseMsEach
+}

@@ -32,7 +32,7 @@ export {
   UNWRITABLE_DISK,
   type Words,
 } from './alert-type.ts'
-export { type Backoff, backoffMs } from './backoff.ts'
+export { type Backoff, backoffMs, crowdPauseMs } from './backoff.ts'
 export { isPlausibleTime } from './plausible-time.ts'
 export { type Clock, sleep, systemClock, type Timer } from './clock.ts'
 export type { Deps } from './deps.ts'
@@ -55,6 +55,7 @@ export { groupBy } from './group-by.ts'
 export { JobQueue } from './job-queue.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
+export { memoize } from './memoize.ts'
 export { hintFor, nearest } from './nearest.ts'
 export { poll } from './poll.ts'
 export { Quota } from './quota.ts'

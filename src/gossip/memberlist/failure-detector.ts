@@ -54,6 +54,8 @@ const REPEAT_AFTER_MS = [30, 90, 200]
  * pings could make this node flood a third node.
  */
 const ACK_HANDLERS_MAX = 4096
+/** While this many pings wait for an ack, a message goes only by gossip. Invented members may never ack. */
+const DIRECT_MESSAGES_MAX = 512
 
 /**
  * Finds failed members. Probes one member at a time (SWIM §3.1). If the member does not ack a
@@ -127,7 +129,7 @@ export class FailureDetector {
    * @param createMessage called for each packet, so that the newest data is sent
    */
   sendUntilAcked(member: Member, createMessage: () => PacketMessage, nowMs: number): void {
-    if (this.#ackHandlers.size >= ACK_HANDLERS_MAX) return
+    if (this.#ackHandlers.size >= DIRECT_MESSAGES_MAX) return
     const { timers, config } = this.#context
     const ping = this.#newPing(member.name)
     const send = () => this.#sender.sendWithoutGossip(member, [ping, createMessage()])

@@ -1,4 +1,4 @@
-import type { Address, Random } from '../../../base/tools/index.ts'
+import { type Address, crowdPauseMs, type Random } from '../../../base/tools/index.ts'
 import { ifValid } from '../../../base/codec/index.ts'
 import {
   BroadcastQueue,
@@ -294,7 +294,8 @@ export class SerfCore {
       if (this.state === 'alive') effects.push(...this.#members.rejoinFailedMember(this.#random))
     }
     if (nowMs >= this.#failedMemberPingAtMs && this.#pingsFailedMembers()) {
-      this.#failedMemberPingAtMs = nowMs + FAILED_MEMBER_PING_INTERVAL_MS
+      this.#failedMemberPingAtMs =
+        nowMs + FAILED_MEMBER_PING_INTERVAL_MS + crowdPauseMs(this.#members.count('alive'))
       effects.push(...this.#members.pingFailedMember(this.#failedMemberPingCounter++))
     }
     if (nowMs >= this.#queueCheckAtMs) {

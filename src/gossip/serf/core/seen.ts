@@ -13,6 +13,8 @@ export const USER_EVENT_BYTES_MAX = 9216
 const PER_TIME_MAX = 256
 /** Maximum size of all remembered events, because each push/pull contains them. */
 const EVENTS_BYTES_MAX = 4 * 1024 * 1024
+/** The most events that are remembered. To keep this limit, a small event counts as a larger one. */
+export const EVENTS_MAX = 2_048
 
 /** All events with the same Lamport time. Undefined if the slot is free. */
 type EventSlot = RecentEvents[number]
@@ -21,6 +23,8 @@ type EventSlot = RecentEvents[number]
 export class SeenEvents {
   readonly #slots = Array<EventSlot>(LTIMES_REMEMBERED).fill(undefined)
   #bytes = 0
+  /** Events up to this time count as seen. Otherwise each push/pull would deliver the dropped ones again. */
+  #droppedLtime = -1
 
   get slots(): RecentEvents {
     return this.#slots
@@ -28,6 +32,7 @@ export class SeenEvents {
 
   /** @returns false if the event was seen before, or if too many have this Lamport time */
   add(ltime: LTime, name: string, payload: Uint8Array): boolean {
+    if (ltime <= this.#droppedLtime) return false
     const index = ltime % LTIMES_REMEMBERED
     const slot = this.#slots[index]
     const events = slot?.ltime === ltime ? slot.events : []
@@ -41,7 +46,10 @@ export class SeenEvents {
 
   #dropOldestExcept(added: LTime): void {
     const times = this.#slots.flatMap(slot => slot?.ltime ?? []).filter(ltime => ltime !== added)
-    if (times.length > 0) this.#replace(Math.min(...times) % LTIMES_REMEMBERED, undefined)
+    if (times.length === 0) return
+    const oldest = Math.min(...times)
+    this.#droppedLtime = Math.max(this.#droppedLtime, oldest)
+    this.#replace(oldest % LTIMES_REMEMBERED, undefined)
   }
 
   #replace(index: number, slot: EventSlot): void {
@@ -51,7 +59,11 @@ export class SeenEvents {
 }
 
 function bytesOf(slot: EventSlot): number {
-  return (slot?.events ?? []).reduce((sum, { name, payload }) => sum + name.length + payload.length, 0)
+  return (slot?.events ?? []).reduce(
+    (sum, { name, payload }) =>
+      sum + Math.max(name.length + payload.length, EVENTS_BYTES_MAX / EVENTS_MAX),
+    0,
+  )
 }
 
 /** Remembers the ids of recent queries, so that each is handled once. */

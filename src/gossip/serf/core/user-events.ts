@@ -3,7 +3,7 @@ import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
 import { MessageTooLargeError } from '../errors.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import { encodeSerfMessage, type RecentEvents, type UserEventMessage } from '../messages.ts'
-import { LTIMES_REMEMBERED, SeenEvents, USER_EVENT_BYTES_MAX } from './seen.ts'
+import { EVENTS_MAX, LTIMES_REMEMBERED, SeenEvents, USER_EVENT_BYTES_MAX } from './seen.ts'
 
 /** Sends and receives user events, as Serf 0.10 does. Each node delivers an event once. */
 export class UserEvents {
@@ -61,16 +61,16 @@ export class UserEvents {
     return [{ kind: 'event', event: { kind: 'user', name, payload, ltime, coalesce } }]
   }
 
-  /** Delivers the recent events that a peer has sent in a push/pull. */
+  /** Delivers the recent events that a peer has sent in a push/pull. Old ones are usual there, and cause no warning. */
   merge(recent: RecentEvents): SerfEffect[] {
-    const effects: SerfEffect[] = []
-    for (const { ltime, events } of recent.filter(slot => slot !== undefined)) {
-      for (const event of events) {
-        const message = { type: 'userEvent', ltime, ...event, coalesce: false } as const
-        effects.push(...this.receive(message, encodeSerfMessage(message)))
-      }
-    }
-    return effects
+    const slots = recent.slice(0, LTIMES_REMEMBERED).filter(slot => slot !== undefined)
+    const messages = slots.flatMap(({ ltime, events }) =>
+      events.map(event => ({ type: 'userEvent', ltime, coalesce: false, ...event }) as const),
+    )
+    return messages
+      .slice(0, EVENTS_MAX)
+      .flatMap(message => this.receive(message, encodeSerfMessage(message)))
+      .filter(({ kind }) => kind !== 'warning')
   }
 
   recent(): RecentEvents {

@@ -1,5 +1,6 @@
 import {
   type Address,
+  crowdPauseMs,
   deferred,
   type Deps,
   Feed,
@@ -467,14 +468,14 @@ export class Serf implements GossipBackend {
 
   /**
    * Calls the listeners of `onChange`. They then get a pause that is as long as their work was, and
-   * changes in the pause make one call. So no flood of changes takes more than half of the agent's time.
+   * changes in the pause make one call. Most listeners only start their work, so a crowd adds to the pause.
    */
   #reportChange(): void {
     const startMs = this.#nowMs()
     if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
     this.#changes.notify()
     const tookMs = this.#nowMs() - startMs
-    this.#changePauseEndMs = startMs + 2 * tookMs
+    this.#changePauseEndMs = startMs + 2 * tookMs + crowdPauseMs(this.#memberlist?.aliveCount() ?? 0)
   }
 
   async #pingRival(rival: Address): Promise<void> {
