@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { quoteAgent } from '../../base/tools/index.ts'
+import { quoteAgent, shorten } from '../../base/tools/index.ts'
 import type { RawAnswer } from './endpoints.ts'
 import { errorOfStatus, InvalidAnswerError } from './errors.ts'
 import type { ApiRoute } from './route.ts'
@@ -10,6 +10,8 @@ const SHORT_TEXT = /^[\w.:@%/*[\]-]*( [\w.:/]+)?$/
 const PLAIN_TITLE = /^([\w*][\w.:*'-]*(?<![.:])(,? |$)){1,20}$/
 /** These fields are never shown, or only in quotes, as the output of a service. */
 const RAW_FIELDS = ['id', 'lastLine', 'errorLine', 'body']
+
+const TEXT_LENGTH_MAX = 1_000
 
 /** Loads the schemas of all answers. They are large, so an agent starts without them. */
 export const loadAnswerSchemas = () => import('./answers/index.ts')
@@ -25,7 +27,8 @@ export async function checkAnswer(route: ApiRoute, answer: RawAnswer, node: stri
   // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the answer's memory.
   if (!z.validate(schema, answer.body)) throw new InvalidAnswerError(node, 'its content is wrong')
   const data = schema.parse(answer.body)
-  return route.hasSentences ? withQuotes(data, node) : data
+  // A shortened text keeps the whole text in memory, but its copy does not.
+  return route.hasSentences ? structuredClone(withQuotes(data, node)) : data
 }
 
 /** Marks each text that could be advice as the words of `node`, in whichever field it is. */
@@ -33,7 +36,7 @@ function withQuotes(value: unknown, node: string, field = ''): unknown {
   if (typeof value === 'string') {
     const isTitle = /title$/i.test(field) && PLAIN_TITLE.test(value)
     const isHarmless = isTitle || SHORT_TEXT.test(value) || RAW_FIELDS.includes(field)
-    return isHarmless ? value : quoteAgent(node, value)
+    return isHarmless ? shorten(value, TEXT_LENGTH_MAX) : quoteAgent(node, value)
   }
   if (typeof value !== 'object' || value === null) return value
   if (Array.isArray(value)) return value.map(item => withQuotes(item, node, field))

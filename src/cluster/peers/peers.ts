@@ -1,5 +1,5 @@
 import type { Duplex } from 'node:stream'
-import { type ApiBackend, NotFoundError } from '../api/index.ts'
+import { type ApiBackend, NotFoundError, PeerUnreachableError } from '../api/index.ts'
 import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../api/server.ts'
 import {
   type Clock,
@@ -13,6 +13,9 @@ import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
+
+/** A member can invent others, but it can answer for them only at its own IP address. */
+const ASKED_AT_ONE_IP_MAX = 32
 
 interface PeersDeps {
   readonly clock: Clock
@@ -64,8 +67,14 @@ export async function startPeers(
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
   const addressOf = (node: string) => {
-    const member = serf.members().find(({ name }) => name === node)
+    const members = serf.members()
+    const member = members.find(({ name }) => name === node)
     if (member === undefined) throw new NotFoundError(`${node} is not a member of the ring`)
+    const atItsIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
+    if (atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
+      throw new PeerUnreachableError(
+        `the agent of ${node} is not asked, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
+      )
     return { ip: member.ip, port: portFor(member.port) }
   }
   const balancerStreams: BalancerStreams | undefined =

@@ -219,8 +219,14 @@ class Pauses {
       this.#pauses.delete(other) // nobody asks that member any more
     }
     this.#pauses.delete(name)
-    this.#pauses.set(name, { count, untilMs: nowMs + pauseMs, error })
+    this.#pauses.set(name, { count, untilMs: nowMs + pauseMs, error: withoutStack(error) })
     const [oldest = ''] = this.#pauses.keys()
     if (this.#pauses.size > PAUSES_MAX) this.#pauses.delete(oldest)
   }
+}
+
+/** Copies an error. Its stack would keep the data of all callers in memory, such as the answers of other members. */
+function withoutStack(error: Error): Error {
+  const copy = Object.create(Object.getPrototypeOf(error) as object) as Error
+  return Object.assign(copy, error, { message: error.message })
 }

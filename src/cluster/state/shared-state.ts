@@ -17,7 +17,7 @@ import {
   type StateFile,
 } from '../../base/tools/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
-import type { PeerRequests } from '../peers/index.ts'
+import { collectReplies, type PeerRequests } from '../peers/index.ts'
 import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'
 import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
@@ -115,16 +115,12 @@ export class SharedState {
    */
   async syncWith(nodes: readonly string[]): Promise<string[]> {
     const { serf, log } = this.#deps
-    const syncs = nodes.map(async node => {
-      try {
-        if (node !== serf.local().name) await this.#pushPull(node)
-        return node
-      } catch (failure) {
-        log.debug({ member: node, reason: messageOf(failure) }, 'cannot sync the shared state')
-        return []
-      }
+    const { answers, failures } = await collectReplies(nodes, async node => {
+      if (node !== serf.local().name) await this.#pushPull(node)
     })
-    return (await Promise.all(syncs)).flat()
+    for (const [member, failure] of failures)
+      log.debug({ member, reason: messageOf(failure) }, 'cannot sync the shared state')
+    return nodes.filter(node => answers.has(node))
   }
 
   /** Answers another node's sync. */

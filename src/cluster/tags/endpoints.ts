@@ -28,8 +28,13 @@ export interface Endpoint {
   readonly isLabeled?: boolean | undefined
 }
 
-interface EndpointReading {
-  readonly endpoints: readonly Endpoint[]
+/** The endpoints from `port` to `lastPort`, which differ only in their port. */
+interface PortRange extends Endpoint {
+  readonly lastPort: number
+}
+
+interface RangeReading {
+  readonly ranges: readonly PortRange[]
   /** One error message for each invalid part of the tags. */
   readonly refused: readonly string[]
 }
@@ -47,17 +52,31 @@ export const ENDPOINTS_WITHOUT_RANGES_MAX = 32
 const ENDPOINTS = /^(\d{1,5})(?:-(\d{1,5}))?(?:\*(\d{1,3}))?([!?])?$/
 
 /** Reads a member's tags. Skips invalid parts. `plainPool` is the default of the tag `pool`. */
-export function readEndpoints(tags: Tags, plainPool: string): EndpointReading {
-  if (isPlainBackend(tags)) return readPlain(tags, plainPool)
-  const endpoints: Endpoint[] = []
-  const refused: string[] = []
-  for (const pool of poolsIn(tags).sort()) {
-    const countMax = ENDPOINTS_PER_MEMBER_MAX - endpoints.length
-    const reading = readPool(pool, tags[poolTag(pool)] ?? '', countMax)
-    endpoints.push(...reading.endpoints)
-    refused.push(...reading.refused)
-  }
+export function readEndpoints(tags: Tags, plainPool: string) {
+  const { ranges, refused } = readPortRanges(tags, plainPool)
+  const endpoints = ranges.flatMap(({ port, lastPort, ...common }): Endpoint[] =>
+    Array.from({ length: lastPort - port + 1 }, (_, index) => ({ port: port + index, ...common })),
+  )
   return { endpoints, refused }
+}
+
+/** Like `readEndpoints`, but a range of ports stays one item. So the work follows the length of the tags. */
+export function readPortRanges(tags: Tags, plainPool: string): RangeReading {
+  if (isPlainBackend(tags)) return readPlain(tags, plainPool)
+  const ranges: PortRange[] = []
+  const refused: string[] = []
+  let free = ENDPOINTS_PER_MEMBER_MAX
+  for (const pool of poolsIn(tags).sort()) {
+    const reading = readPool(pool, tags[poolTag(pool)] ?? '')
+    refused.push(...reading.refused)
+    for (const range of reading.ranges) {
+      if (free > 0) ranges.push({ ...range, lastPort: Math.min(range.lastPort, range.port + free - 1) })
+      free -= range.lastPort - range.port + 1
+    }
+    if (free < 0 && reading.ranges.length > 0)
+      refused.push(`pool ${pool}: the member has more than ${ENDPOINTS_PER_MEMBER_MAX} endpoints`)
+  }
+  return { ranges, refused }
 }
 
 /** Returns the servers that members announce. */
@@ -121,36 +140,40 @@ export function isHostLocal(ip: string): boolean {
   return /^(127\.|169\.254\.|0\.|::1$|::$|fe[89ab][0-9a-f]:)/i.test(ip)
 }
 
-/**
- * Parses the value of a pool's tag.
- * @param countMax the most endpoints to accept. Further endpoints are refused
- */
-function readPool(pool: string, value: string, countMax: number): EndpointReading {
+/** Parses the value of a pool's tag. If a port is listed twice, the first one counts. */
+function readPool(pool: string, value: string): RangeReading {
   if (!isPoolName(pool))
     return refuse(`pool name ${JSON.stringify(pool)} is not 1 to 48 letters, digits, - or _`)
-  if (value === '') return { endpoints: [], refused: [] }
-  const byPort = new Map<number, Endpoint>()
+  const ranges: PortRange[] = []
   const refused: string[] = []
-  for (const text of value.split('+', ENDPOINTS_PER_MEMBER_MAX)) {
+  for (const text of value === '' ? [] : value.split('+', ENDPOINTS_PER_MEMBER_MAX)) {
     const range = readRange(pool, text)
-    if (range === undefined)
+    if (range === undefined) {
       refused.push(`pool ${pool}: ${JSON.stringify(text)} is not port[-port][*weight][!]`)
-    const unlisted = range?.filter(({ port }) => !byPort.has(port)) ?? []
-    if (unlisted.length < (range?.length ?? 0))
-      refused.push(`pool ${pool}: ${text} has a port that is listed twice`)
-    for (const endpoint of unlisted) byPort.set(endpoint.port, endpoint)
-    if (byPort.size <= countMax) continue
-    refused.push(`pool ${pool}: the member has more than ${ENDPOINTS_PER_MEMBER_MAX} endpoints`)
-    break
+      continue
+    }
+    const listed = ranges.filter(
+      ({ port, lastPort }) => port <= range.lastPort && lastPort >= range.port,
+    )
+    if (listed.length > 0) refused.push(`pool ${pool}: ${text} has a port that is listed twice`)
+    ranges.push(...subtract(range, listed))
   }
-  return { endpoints: [...byPort.values()].slice(0, countMax), refused }
+  return { ranges, refused }
 }
 
-/**
- * Parses one endpoint, or a range of ports. A long range is cut to `ENDPOINTS_PER_MEMBER_MAX + 1`
- * endpoints, so that the caller still sees that it is too long.
- */
-function readRange(pool: string, text: string): Endpoint[] | undefined {
+/** Returns the parts of `range` that lie outside of the `overlapping` ranges. */
+function subtract(range: PortRange, overlapping: readonly PortRange[]): PortRange[] {
+  const parts: PortRange[] = []
+  let port = range.port
+  for (const other of overlapping.toSorted((a, b) => a.port - b.port)) {
+    if (port < other.port) parts.push({ ...range, port, lastPort: other.port - 1 })
+    port = other.lastPort + 1
+  }
+  return port > range.lastPort ? parts : [...parts, { ...range, port }]
+}
+
+/** Parses one endpoint, or a range of ports. */
+function readRange(pool: string, text: string): PortRange | undefined {
   const match = ENDPOINTS.exec(text)
   if (match === null) return undefined
   const first = Number(match[1])
@@ -159,11 +182,10 @@ function readRange(pool: string, text: string): Endpoint[] | undefined {
   if (!isPort(first) || !isPort(last) || last < first || !isWeight(weight)) return undefined
   const state = match[4] === '!' ? 'draining' : 'ready'
   const origin = match[4] === '?' && { isLabeled: true }
-  const length = Math.min(last - first, ENDPOINTS_PER_MEMBER_MAX) + 1
-  return Array.from({ length }, (_, i) => ({ pool, port: first + i, weight, state, ...origin }))
+  return { pool, port: first, lastPort: last, weight, state, ...origin }
 }
 
-function readPlain(tags: Tags, plainPool: string): EndpointReading {
+function readPlain(tags: Tags, plainPool: string): RangeReading {
   const pool = tags['pool'] ?? plainPool
   const port = tags['port'] === undefined ? PLAIN_PORT : readNumber(tags['port'])
   const weight = tags['weight'] === undefined ? undefined : readNumber(tags['weight'])
@@ -171,7 +193,7 @@ function readPlain(tags: Tags, plainPool: string): EndpointReading {
     return refuse(`tag pool=${JSON.stringify(pool)} is not 1 to 48 letters, digits, - or _`)
   if (!isPort(port)) return refuse(`tag port=${JSON.stringify(tags['port'])} is not a port`)
   if (!isWeight(weight)) return refuse(`tag weight=${JSON.stringify(tags['weight'])} is not 0 to 256`)
-  return { endpoints: [{ pool, port, weight, state: 'plain' }], refused: [] }
+  return { ranges: [{ pool, port, lastPort: port, weight, state: 'plain' }], refused: [] }
 }
 
 function readNumber(text: string): number {
@@ -186,6 +208,6 @@ function isWeight(weight: number | undefined): boolean {
   return weight === undefined || (weight >= 0 && weight <= 256)
 }
 
-function refuse(reason: string): EndpointReading {
-  return { endpoints: [], refused: [reason] }
+function refuse(reason: string): RangeReading {
+  return { ranges: [], refused: [reason] }
 }

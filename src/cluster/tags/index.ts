@@ -1,7 +1,14 @@
 /** tags: reads and writes the tags of members. No other module knows their format. */
 export { balancersIn, hostsOf, otherBalancers, traefikAgentsIn } from './balancers.ts'
 export { type OrchestratorCaller, callersOf, callerTags } from './callers.ts'
-export { type Endpoint, isServerAddress, namedServers, readEndpoints, serverName } from './endpoints.ts'
+export {
+  type Endpoint,
+  isServerAddress,
+  namedServers,
+  readEndpoints,
+  readPortRanges,
+  serverName,
+} from './endpoints.ts'
 export {
   balancerViewIn,
   concurrenciesIn,

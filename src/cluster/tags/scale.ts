@@ -2,8 +2,8 @@
  * Reads and writes the tags about replicas. Hosts announce the replicas that they run, and balancers
  * announce how many the traffic needs.
  */
-import { createHash } from 'node:crypto'
-import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
+import { hash } from 'node:crypto'
+import { HOST_REPLICAS_MAX, memoize, REPLICAS_MAX } from '../../base/tools/index.ts'
 import {
   type BalancerAnnouncement,
   UNSCHEDULABLE_REASONS,
@@ -86,15 +86,17 @@ export function parseLocalReplicas(text: string): LocalReplicas | undefined {
   return readLocalReplicas('any', text)
 }
 
-/** Returns a member's local replicas by the name of their service. Leaves out tags that are not valid. */
-export function localReplicasIn(tags: Tags): Map<string, LocalReplicas> {
-  return new Map(
-    scaledServicesIn(tags).flatMap(service => {
-      const local = readLocalReplicas(service, tags[localReplicasTag(service)] ?? '')
-      return local === undefined ? [] : [[service, local] as const]
-    }),
-  )
-}
+/**
+ * Returns a member's local replicas by the name of their service. Leaves out tags that are not valid.
+ * Each pass of each loop calls this for all members. In a large ring, the parsing took a tenth of an agent's time.
+ */
+export const localReplicasIn = memoize((tags: Tags): ReadonlyMap<string, LocalReplicas> => {
+  const locals = scaledServicesIn(tags).flatMap(service => {
+    const local = readLocalReplicas(service, tags[localReplicasTag(service)] ?? '')
+    return local === undefined ? [] : [[service, local] as const]
+  })
+  return new Map(locals)
+})
 
 type Version = Pick<LocalReplicas, 'pool' | 'took' | 'isOutdated'>
 
@@ -166,10 +168,10 @@ function readLocalReplicas(service: string, value: string): LocalReplicas | unde
     return undefined
   const flags = mapValues(FLAGS, letter => byLetter.has(letter))
   return {
+    pool,
+    unschedulable: UNSCHEDULABLE_REASONS[byLetter.get(UNSCHEDULABLE) ?? -1],
     ...numbers,
     ...flags,
-    unschedulable: UNSCHEDULABLE_REASONS[byLetter.get(UNSCHEDULABLE) ?? -1],
-    pool,
   }
 }
 
@@ -223,7 +225,7 @@ export function peerOf({ name, status, tags }: SerfMember): Peer {
 
 /** Returns a short hash that stands for a name in a tag. Two names can have the same hash. */
 function shortHashOf(text: string): string {
-  return createHash('sha256').update(text).digest('base64url').slice(0, HASH_LENGTH)
+  return hash('sha256', text, 'base64url').slice(0, HASH_LENGTH)
 }
 
 function keysOf<T extends object>(table: T): (keyof T)[] {

@@ -7,13 +7,14 @@ import { hkdfSync } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { Agent, createServer, request } from 'node:https'
 import type { Duplex } from 'node:stream'
-import type { PeerCertificate } from 'node:tls'
+import { createSecureContext, type PeerCertificate } from 'node:tls'
 import {
   type Address,
   type Clock,
   formatAddress,
   hasCode,
   limitConnections,
+  memoize,
   messageOf,
   networkTest,
   systemClock,
@@ -46,7 +47,10 @@ interface PeerApiDeps extends ApiDeps {
 }
 
 const UPGRADE = { connection: 'upgrade', upgrade: 'muster' }
-const TLS = { minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256:PSK' } as const
+/** Without `ca`, Node loads the certificates of all public authorities. */
+const TLS = { minVersion: 'TLSv1.3' as const, ciphers: 'TLS_AES_128_GCM_SHA256:PSK', ca: [] }
+/** All outgoing connections share this context. Node would make one for each, and free it late. */
+const CLIENT_CONTEXT = createSecureContext(TLS)
 const USER_CHARACTERS_MAX = 60
 const HANDSHAKE_MS_MAX = 5_000
 /** The timeout of a request. The longest one, `GET /v1/logs`, waits up to 5 s. */
@@ -208,7 +212,7 @@ export function openPeerStream(
 
 function clientOptions({ ip, port }: Address, key: Uint8Array) {
   return {
-    ...TLS,
+    secureContext: CLIENT_CONTEXT,
     host: ip,
     port,
     agent: false,
@@ -240,8 +244,9 @@ function unreachableText(name: string, address: Address, cause: unknown): string
     : `${where}: ${messageOf(cause)}`
 }
 
-function pskOf(ringKey: Uint8Array): { readonly psk: Buffer; readonly identity: string } {
+/** Derives the pre-shared key, once. Each request is compared with up to 64 ring keys. */
+const pskOf = memoize((ringKey: Uint8Array) => {
   const derive = (purpose: string, bytes: number) =>
     Buffer.from(hkdfSync('sha256', ringKey, '', `muster agents: ${purpose}`, bytes))
   return { psk: derive('key', 32), identity: derive('identity', 8).toString('hex') }
-}
+})
