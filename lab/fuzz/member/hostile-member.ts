@@ -214,11 +214,12 @@ export class HostileMember implements AsyncDisposable {
     return chosen(makers, random)()
   }
 
-  /** Returns the fields of an alive message. An honest member is announced at its own address, or at this one. */
+  /** Returns the fields of an alive message. Half of the members are announced at this address, the others at their own or at an invented one. */
   #alive() {
     const { random, address, victims } = this.#config
     const node = this.#name()
-    const { ip, port } = chosen([address, victims.get(node) ?? address], random)
+    const invented = { ip: `127.66.${random.below(4)}.${1 + random.below(250)}`, port: address.port }
+    const { ip, port } = chosen([address, victims.get(node) ?? invented], random)
     const incarnation = extremeNumber(random, 1, 2 ** 32 - 1)
     return {
       node,

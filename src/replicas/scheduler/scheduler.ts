@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import {
   type Clock,
+  crowdPauseMs,
   deferred,
   Listeners,
   type Log,
@@ -319,9 +320,9 @@ export class Scheduler {
     this.#allowRemovingIfSafe()
     this.#save()
     this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
-    this.#timer.schedule(
-      Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS),
-    )
+    const dueMs = Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS)
+    const aliveCount = this.#peers.filter(({ status }) => status === 'alive').length
+    this.#timer.schedule(Math.max(dueMs, clock.nowMs() + crowdPauseMs(aliveCount)))
     this.#passes.notify()
   }
 

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import {
   backoffMs,
   type Clock,
+  crowdPauseMs,
   formatAddress,
   groupBy,
   JobQueue,
@@ -466,7 +467,8 @@ class Prober {
       if (result !== undefined) this.#owner.onResult(key, result)
       failures = isGood ? 0 : failures + 1
       const retryMs = backoffMs({ minMs: RETRY_MS_MIN, maxMs: PAUSE_MS }, failures - 1)
-      await sleep(clock, isGood ? PAUSE_MS : retryMs, signal).catch(() => undefined) // aborted
+      const pauseMs = (isGood ? PAUSE_MS : retryMs) + crowdPauseMs(this.#servers.size)
+      await sleep(clock, pauseMs, signal).catch(() => undefined) // aborted
     }
   }
 }

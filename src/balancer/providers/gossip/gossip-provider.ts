@@ -1,9 +1,14 @@
 import { type Clock, Listeners, type Log, type Scope } from '../../../base/tools/index.ts'
-import { mayHaveServers } from '../../../cluster/tags/index.ts'
+import { mayHaveServers, readPortRanges } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, PassCause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../../gossip/memberlist/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'
-import { type GossipBackend, isMemberEvent, type SerfEvent } from '../../../gossip/serf/index.ts'
+import {
+  type GossipBackend,
+  isMemberEvent,
+  type SerfEvent,
+  type SerfMember,
+} from '../../../gossip/serf/index.ts'
 import type { Provider, ServerList } from '../provider.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import { MemberPings } from './member-pings.ts'
@@ -24,6 +29,7 @@ interface GossipDeps {
 }
 
 const CAUSES_MAX = 32
+const UNCONFIRMED_SERVERS_MAX = 1_024
 
 /** Lists the servers that members announce in their tags. The servers of a failed member stay in the list. */
 export class GossipProvider implements Provider {
@@ -64,14 +70,14 @@ export class GossipProvider implements Provider {
    */
   list(): ServerList {
     const { serf, clock, completeDeploys } = this.#deps
-    const all = serf.members()
     const self = serf.local().name
-    const others = all.filter(({ name }) => name !== self)
+    const others = serf.members().filter(({ name }) => name !== self)
     if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
     this.#pings?.follow(others.filter(({ tags }) => mayHaveServers(tags)))
+    const all = this.#listedMembers()
     const servers = this.#view
       .serversOf(all, service => completeDeploys.numberOf(service))
-      .map(server => ({ ...server, agent: this.#pings?.agentOf(server.host) }))
+      .map(server => ({ agent: this.#pings?.agentOf(server.host), ...server }))
     const members = new Map(all.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view
     return { servers, ring: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
@@ -91,6 +97,22 @@ export class GossipProvider implements Provider {
 
   doubt(server: NamedServer): void {
     this.#pings?.doubt(memberOf(server))
+  }
+
+  /**
+   * Returns the members whose tags are read. Members that have never answered may be invented, so they share
+   * a limit of servers. Beyond it, a member counts as unknown until it answers.
+   */
+  #listedMembers(): SerfMember[] {
+    const { serf } = this.#deps
+    const self = serf.local().name
+    let free = UNCONFIRMED_SERVERS_MAX
+    return serf.members().filter(({ name, tags }) => {
+      if (name === self || this.#pings?.isReal(name) !== false) return true
+      const { ranges } = readPortRanges(tags, 'any')
+      for (const { port, lastPort } of ranges) free -= lastPort - port + 1
+      return free >= 0 || ranges.length === 0
+    })
   }
 
   #addCauses(event: SerfEvent): void {

@@ -19,8 +19,11 @@ import { isContainerAgent } from '../../../cluster/tags/index.ts'
 const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
-/** The pause also grows with the ring, because a member can invent others. Up to 50 members, it does not. */
-const PAUSE_MS_PER_MEMBER = 5
+/**
+ * The mean time between two repeated pings, of all members together, is at least this long. A member
+ * can invent others.
+ */
+const REPEAT_SPACING_MS = 20
 /** An alert is raised after this time without an answer. A single lost packet must not raise it. */
 const WARN_AFTER_MS = 3_000
 
@@ -42,6 +45,8 @@ interface Pinged {
   readonly sinceMs: number
   /** The agent has answered since the member has joined or failed. */
   isConfirmed: boolean
+  /** The agent has answered at this address at any time, so it is not invented. Without a ring key, always true. */
+  isReal: boolean
   last: PingResult | undefined
   /** Ends the pings. */
   abort: AbortController
@@ -58,6 +63,8 @@ export class MemberPings {
   readonly #deps: PingsDeps
   readonly #changes: Listeners
   readonly #members = new Map<string, Pinged>()
+  /** The number of members that wait for their next ping. */
+  #waitingCount = 0
   #isStopped = false
 
   constructor(deps: PingsDeps) {
@@ -97,6 +104,10 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
+  isReal(name: string): boolean {
+    return this.#members.get(name)?.isReal === true
+  }
+
   alerts(): AdmissionRefusal[] {
     const nowMs = this.#deps.clock.nowMs()
     return [...this.#members]
@@ -128,6 +139,7 @@ export class MemberPings {
       isContainer,
       sinceMs: this.#deps.clock.nowMs(),
       isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasRingKey),
+      isReal: (isSamePlace && before.isReal) || !this.#deps.hasRingKey,
       last: hasFailed && isSamePlace && before.last === 'refused' ? 'refused' : undefined,
       abort: new AbortController(),
     }
@@ -148,14 +160,16 @@ export class MemberPings {
       // After a refused ping, silence changes nothing: only an answer replaces `refused`.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
+      pinged.isReal ||= result === 'answered'
       if (this.agentOf(name) !== before) this.#changes.notify()
       if (result === 'answered' && !pinged.hasFailed) return
       const pauseMs = Math.max(
         PAUSE_MS_MIN,
-        this.#members.size * PAUSE_MS_PER_MEMBER,
-        (clock.nowMs() - startMs) * PAUSE_PER_SILENCE,
+        Math.min(PAUSE_MS_MAX, (clock.nowMs() - startMs) * PAUSE_PER_SILENCE),
+        ++this.#waitingCount * REPEAT_SPACING_MS,
       )
-      await sleep(clock, Math.min(PAUSE_MS_MAX, pauseMs), signal).catch(() => undefined) // aborted
+      await sleep(clock, pauseMs, signal).catch(() => undefined) // aborted
+      this.#waitingCount--
     }
   }
 }

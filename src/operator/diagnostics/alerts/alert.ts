@@ -54,11 +54,11 @@ export function makeAlert<C extends FoundCode>(
 /** Makes an alert about a server, its member or its service. */
 export function makeCaseAlert<C extends FoundCode>(code: C, fields: FieldsOf<C>, about: Case): Alert {
   const alert = makeAlert(code, fields, poolsOf(about))
-  if (alert.type.topic === 'host') return { ...alert, about }
+  if (alert.type.topic === 'host') return { about, ...alert }
   const host = hostOf(about)
   const name =
     about.labeled === undefined && host !== undefined ? `${alert.name} on ${host}` : alert.name
-  return { ...alert, about, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
+  return { about, ...alert, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
 }
 
 /** Makes a full `Alert` from the code and fields that another module of this agent has raised. */

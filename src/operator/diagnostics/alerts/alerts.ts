@@ -1,5 +1,5 @@
 /** Makes the one list of alerts from the facts. The most important alert comes first. */
-import { groupBy, isAtLeast, LEVELS, type Topic } from '../../../base/tools/index.ts'
+import { groupBy, isAtLeast, LEVELS, memoize, type Topic } from '../../../base/tools/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { addressesIn, problemsOf } from './addresses.ts'
@@ -70,9 +70,10 @@ export function missingServers(cases: readonly Case[]): Case[] {
 
 /**
  * Returns the alerts about one server. The first alert is always kept. Later alerts are dropped if their
- * level is below `intended`, because they only report a good state or a past event.
+ * level is below `intended`, because they only report a good state or a past event. One report asks
+ * four times for each server, so the rules run only the first time.
  */
-export function caseAlerts(about: Case): Alert[] {
+export const caseAlerts = memoize((about: Case): readonly Alert[] => {
   const found = applyRules(CASE_RULES, about)
   // One alert stands for all replicas of a lost host.
   if (found[0]?.code === 'host-lost') return [found[0]]
@@ -83,7 +84,7 @@ export function caseAlerts(about: Case): Alert[] {
     about.facts.searchTerm === undefined
   const alerts = isDrained ? found.map(asIntended) : found
   return alerts.filter((alert, index) => index === 0 || isAtLeast('intended', alert))
-}
+})
 
 /**
  * Makes a substitute alert for a pool whose requests have failed or waited. It is needed if the server
@@ -172,7 +173,11 @@ function environmentAlerts(facts: Facts): Alert[] {
  * Returns the alerts of the pools that the searched host name leads to, and `no-site` for each route
  * without a site. `no-site` is left out if a container is blocked, because that alert is more specific.
  */
-function routeAlerts(facts: Facts, ofPools: readonly Alert[], ofCases: readonly Alert[][]): Alert[][] {
+function routeAlerts(
+  facts: Facts,
+  ofPools: readonly Alert[],
+  ofCases: readonly (readonly Alert[])[],
+): Alert[][] {
   const routes = facts.routes ?? []
   const routed = ofPools.filter(({ subject }) => routes.some(({ pool }) => pool === subject))
   const hasRefusal = ofCases.flat().some(({ about }) => about?.labeled?.isBlocked)
@@ -260,7 +265,7 @@ function asIntended(alert: Alert): Alert {
 }
 
 function applyRules<Subject>(rules: readonly Rule<Subject>[], subject: Subject): Alert[] {
-  return rules.flatMap(rule => rule(subject) ?? [])
+  return rules.map(rule => rule(subject)).filter(alert => alert !== undefined)
 }
 
 /**

@@ -2,6 +2,7 @@
  * Groups the facts about each server into a `Case`. Also has the helpers that both the rules and the
  * alert texts use to examine a case.
  */
+import { memoize, groupBy } from '../../../base/tools/index.ts'
 import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
 import { isBalancer, poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
@@ -65,12 +66,13 @@ export function checksOnlyPort({ check }: ServerFacts): boolean {
  * Makes one case for each server. A service or container that matches no server gets its own case. So
  * does a member that is in no other case.
  */
-export function makeCases(facts: Facts): Case[] {
+export const makeCases = memoize((facts: Facts): readonly Case[] => {
   const { servers, members, services, containers = [] } = facts
   const labeledByServer = new Map(
     containers.map(labeled => [`${labeled.pool} ${labeled.address}`, labeled]),
   )
   const membersByName = new Map(members.map(member => [member.name, member]))
+  const servicesByNode = groupBy(services, ({ node }) => node)
   const used = new Set<unknown>()
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
     // A server's name, such as `web-2:3000`, can also be the whole name of a member.
@@ -96,12 +98,12 @@ export function makeCases(facts: Facts): Case[] {
   const serverCases = servers.map(server => {
     // The host of a listed server can have the name of a member, but that member does not announce it.
     const memberName = isListed(server) ? '' : memberNameOf(server)
-    const service = services.find(
-      ({ node, pool, port }) =>
-        node === memberName &&
-        pool === server.pool &&
-        (port === undefined || server.address.endsWith(`:${port}`)),
-    )
+    const service = servicesByNode
+      .get(memberName)
+      ?.find(
+        ({ pool, port }) =>
+          pool === server.pool && (port === undefined || server.address.endsWith(`:${port}`)),
+      )
     return makeCase(server.name, memberName, server, service)
   })
   const serviceCases = services
@@ -114,7 +116,7 @@ export function makeCases(facts: Facts): Case[] {
     .filter(member => !used.has(member))
     .map(({ name }) => makeCase(name, name))
   return [...serverCases, ...serviceCases, ...containerCases, ...memberCases]
-}
+})
 
 /** Returns the name by which people know a pool: `shop.example.org` for `site_shop_example_org`. */
 export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string {

@@ -1,5 +1,5 @@
 /** Helpers that examine the replicas of a service. Both the rules and the alert texts use them. */
-import { sumOf } from '../../../base/tools/index.ts'
+import { memoize, sumOf } from '../../../base/tools/index.ts'
 import type { UnschedulableReason } from '../../../cluster/tags/local-replicas.ts'
 import type { DemandAlert, ReplicaHost, Replicas } from '../../../replicas/autoscaler/index.ts'
 import type { Case, Named, ReplicasCase } from './cases.ts'
@@ -51,10 +51,14 @@ export function maySleep({ facts, name }: Named): boolean {
 
 /** Returns the services with `scale` that the case's member has, or had before it failed. */
 export function sharedBy({ facts, member }: Case): Replicas[] {
-  return facts.scaled.filter(({ hosts, lostHosts }) =>
-    [...hosts, ...lostHosts].some(({ name }) => name === member?.name),
-  )
+  return member === undefined
+    ? []
+    : facts.scaled.filter(replicas => hostNamesOf(replicas).has(member.name))
 }
+
+const hostNamesOf = memoize(
+  ({ hosts, lostHosts }: Replicas) => new Set([...hosts, ...lostHosts].map(({ name }) => name)),
+)
 
 /** Returns the service with `scale` of which the case's instance is a replica, such as `web` for `web.2`. */
 export function replicasOfInstance({ facts, service }: Case): Replicas | undefined {

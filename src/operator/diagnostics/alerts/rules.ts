@@ -1,5 +1,5 @@
 /** The rules that find alerts in the facts. `types/` has the words of each code. In each list, causes come before their symptoms. */
-import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { groupBy, memoize, sumOf } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../balancer/metrics/index.ts'
 import { failsMoreOften } from '../../../balancer/pool/index.ts'
@@ -112,12 +112,8 @@ function isWorseThanOthers({ server, facts }: Case): boolean {
   return failsMoreOften({ bad: failed, good: requests - failed, peersBad, peersGood })
 }
 
-/** A cache of each pool's recent requests. Without it, 5,000 failing servers would need 25 million steps. */
-const RECENT_OF_POOLS = new WeakMap<Facts, Map<string, { requests: number; failed: number }>>()
-
-function recentOfPools(facts: Facts) {
-  const known = RECENT_OF_POOLS.get(facts)
-  if (known !== undefined) return known
+/** Adds up each pool's recent requests, once. Otherwise 5,000 failing servers would need 25 million steps. */
+const recentOfPools = memoize((facts: Facts) => {
   const serving = facts.servers.filter(({ state }) => state === 'ready')
   const sums = [...groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
     ([key, servers]) => {
@@ -125,8 +121,8 @@ function recentOfPools(facts: Facts) {
       return [key, { requests: sumOf(recent, 'requests'), failed: sumOf(recent, 'failed') }] as const
     },
   )
-  return RECENT_OF_POOLS.set(facts, new Map(sums)).get(facts) ?? new Map<string, never>()
-}
+  return new Map(sums)
+})
 
 /** True if somebody took the server out of traffic by hand, and Muster has not restored it. */
 function isChangedByHand({ server }: Case): boolean {

@@ -4,6 +4,7 @@ import { type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import { mayKeep } from '../why/other-agents.ts'
 import { statusOf } from './impact.ts'
 import type { Notified } from './notifier.ts'
 import { type NamedImpact, summaryOf } from './summary.ts'
@@ -45,7 +46,10 @@ const BALANCERS_MAX = 16
 export class OtherBalancerViews {
   readonly #deps: Deps
   readonly #onChange: () => void
-  readonly #heard = new Map<string, { readonly view: DatedBalancerView; readonly atMs: number }>()
+  readonly #heard = new Map<
+    string,
+    { readonly view: DatedBalancerView; readonly atMs: number; readonly bytes: number }
+  >()
   /** The number of questions that each balancer has not answered, since its last answer. */
   readonly #misses = new Map<string, number>()
   /**
@@ -139,7 +143,10 @@ export class OtherBalancerViews {
   #store(view: DatedBalancerView, askedAtMs: number): void {
     const before = this.#heard.get(view.balancer)
     if (before !== undefined && before.atMs > askedAtMs) return // a later question was answered sooner
-    this.#heard.set(view.balancer, { view, atMs: askedAtMs })
+    const others = [...this.#heard.values()].filter(other => other !== before)
+    const fits = mayKeep(JSON.stringify(view).length, others)
+    const kept = fits ? view : { ...view, alerts: [], notified: undefined }
+    this.#heard.set(view.balancer, { view: kept, atMs: askedAtMs, bytes: JSON.stringify(kept).length })
     const wasUnheard = this.#misses.delete(view.balancer)
     const words = (known?: DatedBalancerView) =>
       [known?.impact, known?.evidence, known?.title, known?.hasFailedLast].join()

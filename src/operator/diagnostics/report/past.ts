@@ -1,3 +1,4 @@
+import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import {
   summaryLine,
   NotFoundError,
@@ -12,9 +13,11 @@ import { type Impact, IMPACTS } from '../alerts/impacts.ts'
 import { Timeline } from './timeline.ts'
 import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
 
-/** Limits for the history in memory, together about 15 MB. Older history is read from the event log. */
-const SUMMARIES_MAX = 7_200
-const ROWS_MAX = 40_000
+/**
+ * The limit for the summaries in memory, and that for the reports. Reports are kept as compressed JSON,
+ * which is about 3 kB for 200 servers. Older history is read from the event log.
+ */
+const HISTORY_BYTES_MAX = 2 ** 20
 /**
  * The shortest pause between two event log records for minor changes of the summary. A record for each
  * failed request would push all other records out of the event log.
@@ -33,8 +36,8 @@ interface Recorded {
 /** Remembers what the dashboard has shown: all of it in memory, and the summaries also in the event log. */
 export class Past {
   readonly #eventLog: EventLog
-  readonly #summaries = new Timeline<Summary>(SUMMARIES_MAX)
-  readonly #reports = new Timeline<HealthReport>(ROWS_MAX)
+  readonly #summaries = new Timeline<Summary>(HISTORY_BYTES_MAX)
+  readonly #reports = new Timeline<string>(HISTORY_BYTES_MAX)
   #lastJson = { summary: '', report: '' }
   #recorded: Recorded | undefined
 
@@ -50,10 +53,11 @@ export class Past {
       isLeftOut(key) ? undefined : value,
     )
     const summary = JSON.stringify(report.summary)
-    const rows =
-      report.pools.flatMap(pool => pool.servers).length + report.changes.length + report.routes.length
-    if (reportJson !== this.#lastJson.report) this.#reports.add(atMs, report, rows)
-    if (summary !== this.#lastJson.summary) this.#summaries.add(atMs, report.summary)
+    if (reportJson !== this.#lastJson.report) {
+      const packed = deflateRawSync(JSON.stringify(report), { level: 1 }).toString('latin1')
+      this.#reports.add(atMs, packed, packed.length)
+    }
+    if (summary !== this.#lastJson.summary) this.#summaries.add(atMs, report.summary, summary.length)
     this.#lastJson = { summary, report: reportJson }
   }
 
@@ -116,8 +120,11 @@ export class Past {
   async momentAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const summary = await this.summaryAt(atMs)
     if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
-    const shown = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
-    const report = shown ?? (await this.#reportInEventLog(atMs, now))
+    const packed = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
+    const report =
+      packed === undefined
+        ? await this.#reportInEventLog(atMs, now)
+        : (JSON.parse(inflateRawSync(Buffer.from(packed, 'latin1')).toString()) as HealthReport)
     return { atMs, report: { ...report, summary } }
   }
 

@@ -74,15 +74,10 @@ export interface ReporterDeps {
 }
 
 /**
- * The pause before a pass (one update of the report), so that one pass handles a burst of changes. Large
- * rings pause longer.
+ * The pause before a pass (one update of the report), so that one pass handles a burst of changes. A pass
+ * needs about 0.1 ms for each server and member. So passes leave nine tenths of the time to more urgent work.
  */
-const PASS_PAUSE_MS = 50
-/**
- * Used instead of `PASS_PAUSE_MS` if there are more than 1,000 servers. A pass then costs as much as a
- * change in HAProxy, and such changes are more urgent.
- */
-const HUGE_PASS_PAUSE_MS = 200
+const PASS_PAUSE_MS = { min: 50, perServerOrMember: 1 }
 /**
  * The report of all servers is sent each second if there are at most this many. Otherwise less often.
  */
@@ -301,10 +296,10 @@ export class Reporter {
   }
 
   async #runPasses(): Promise<void> {
-    const { clock } = this.#deps.sources
+    const { clock, serf } = this.#deps.sources
     do {
-      const seconds = this.#secondsForAllServers()
-      await sleep(clock, seconds * (seconds > 5 ? HUGE_PASS_PAUSE_MS : PASS_PAUSE_MS))
+      const count = this.#serverCount() + serf.members().length
+      await sleep(clock, Math.max(PASS_PAUSE_MS.min, count * PASS_PAUSE_MS.perServerOrMember))
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
       await this.#passQueue.run(() => this.#pass()).catch(failure => this.#logFailure(failure))
@@ -570,6 +565,10 @@ export class Reporter {
     }
   }
 
+  #serverCount(): number {
+    return this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
+  }
+
   #isWatched(): boolean {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
   }
@@ -579,7 +578,7 @@ export class Reporter {
    * With 5,000 servers, they are 25 s.
    */
   #secondsForAllServers(): number {
-    const servers = this.#moment?.report.pools.reduce((sum, pool) => sum + pool.servers.length, 0) ?? 0
+    const servers = this.#serverCount()
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
     return Math.max(secondsMin, Math.min(5, Math.ceil(servers / SERVERS_PER_SECOND)))
   }

@@ -5,7 +5,7 @@ import type {
   HistoryRecord,
   HostFacts,
 } from '../../../cluster/api/index.ts'
-import { type Clock, deferred, formatAddress, ipToBytes } from '../../../base/tools/index.ts'
+import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
 import { addressUseOf } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
@@ -17,8 +17,7 @@ import {
   balancersIn,
   isServerAddress,
   otherBalancers,
-  type Endpoint,
-  readEndpoints,
+  readPortRanges,
   traefikAgentsIn,
 } from '../../../cluster/tags/index.ts'
 import type {
@@ -90,7 +89,10 @@ export async function collectFacts(
     readAddresses(sources, searchTerm),
     isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
-  const poolServers = balancer?.status().pools.flatMap(pool => pool.servers) ?? []
+  const serversByIp = groupBy(
+    balancer?.status().pools.flatMap(pool => pool.servers) ?? [],
+    ({ ip }) => ip,
+  )
   const all = [own, ...others.answers.map(([name, answer]) => factsFrom(name, answer))]
   const last = [...sources.others.lastAnswers()]
   const environments = [[node, { environments: environmentsOf(sources) }] as const, ...last]
@@ -98,7 +100,7 @@ export async function collectFacts(
     searchTerm,
     node,
     isAboutService: service !== undefined,
-    members: members.map(member => memberFacts(sources, member, records, poolServers)),
+    members: members.map(member => memberFacts(sources, member, records, serversByIp.get(member.ip))),
     servers: all.flatMap(agent => agent.servers),
     services: all.flatMap(agent => agent.services),
     pools: all.flatMap(agent => agent.pools),
@@ -251,32 +253,28 @@ async function readRecords(
   return (page?.records ?? []).map(record => ({ ...record, at: new Date(record.at).toISOString() }))
 }
 
-/** True if two endpoints differ at most in port and weight. A range of ports is then kept as its first one. */
-function isLike(a: Endpoint, b: Endpoint | undefined): boolean {
-  return a.pool === b?.pool && a.state === b.state && a.isLabeled === b.isLabeled
-}
-
 function memberFacts(
   sources: Sources,
   member: SerfMember,
   records: readonly HistoryRecord[],
-  poolServers: readonly ServerStatus[],
+  serversAtItsIp: readonly ServerStatus[] = [],
 ): MemberFacts {
   const { serf, clock, balancer } = sources
   const { name, ip, status, tags, goneAtMs } = member
-  const { endpoints, refused } = readEndpoints(tags, defaultPoolOf(sources))
+  const { ranges, refused } = readPortRanges(tags, defaultPoolOf(sources))
   const change = records.findLast(record => hasNewStatus(record, name, status))
   const recordAgeMs = change && Math.max(0, clock.wallMs() - Date.parse(change.at))
   const statusAgeMs = goneAtMs > 0 ? clock.nowMs() - goneAtMs : recordAgeMs
   const problems = [...refused]
-  if (balancer !== undefined && endpoints.length > 0) {
+  if (balancer !== undefined && ranges.length > 0) {
     if (!isServerAddress(ip, serf.local().ip))
       problems.push(`other hosts cannot reach its address ${ip}; bind or advertise another one`)
     if (!SERVER_NAME.test(name)) problems.push('its name cannot be a server name')
   }
   const isRival = (server: ServerStatus) =>
-    server.ip === ip && endpoints.some(({ port }) => port === server.port) && memberOf(server) !== name
-  const rival = status === 'alive' ? poolServers.find(isRival) : undefined
+    ranges.some(({ port, lastPort }) => port <= server.port && server.port <= lastPort) &&
+    memberOf(server) !== name
+  const rival = status === 'alive' && ranges.length > 0 ? serversAtItsIp.find(isRival) : undefined
   return {
     name,
     address: formatAddress(member),
@@ -285,7 +283,7 @@ function memberFacts(
     statusAgeMs,
     failures: member.flaps ?? 0,
     isUnstable: member.isHeld ?? false,
-    endpoints: endpoints.filter((endpoint, index) => !isLike(endpoint, endpoints[index - 1])),
+    endpoints: ranges,
     refused: problems,
     rival: rival && { name: rival.name, endpoint: formatAddress(rival) },
   }
@@ -315,9 +313,11 @@ function ringFacts(sources: Sources): RingFacts {
 function countFailedTogether(failed: readonly SerfMember[], nowMs: number): number {
   const isRecent = (ms: number) => ms > 0 && nowMs - ms < TOGETHER_AGE_MS_MAX
   const times = failed.map(({ goneAtMs }) => goneAtMs).filter(isRecent)
-  const countFrom = (firstMs: number) =>
-    times.filter(ms => ms >= firstMs && ms - firstMs <= TOGETHER_MS).length
-  return Math.max(0, ...times.map(countFrom))
+  times.sort((a, b) => a - b)
+  let count = 0
+  for (const [index, ms] of times.entries())
+    if (ms - (times[index - count] ?? ms) <= TOGETHER_MS) count++
+  return count
 }
 
 async function readBalancerFacts(

@@ -94,5 +94,5 @@ test('large answers of invented members are not all kept', async () => {
   const services = [{ ...SERVICE, reason: 'x'.repeat(400_000) }]
   const { others, stay } = ringOf(100, {}, () => ({ ...WELL, services }))
   await stay(10)
-  expect(others.lastAnswers().size).toBe(10)
+  expect(others.lastAnswers().size).toBe(2)
 })

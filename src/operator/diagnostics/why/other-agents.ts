@@ -1,5 +1,5 @@
 import type { HostFacts, HostServiceFacts } from '../../../cluster/api/index.ts'
-import { backoffMs, type Clock, sumOf } from '../../../base/tools/index.ts'
+import { backoffMs, type Clock, crowdPauseMs, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
 import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
@@ -27,7 +27,12 @@ const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
  * An answer above `usual` is kept only while all kept answers stay below `inAll`. A member can invent
  * others, and can give each of them the largest answer.
  */
-const KEPT_BYTES = { usual: 8 * 1024, inAll: 4 * 2 ** 20 }
+const KEPT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
+
+/** True if an answer with this many bytes of JSON may be kept beside the answers of the other members. */
+export function mayKeep(bytes: number, others: readonly { readonly bytes: number }[]): boolean {
+  return bytes <= KEPT_BYTES.usual || sumOf(others, 'bytes') + bytes <= KEPT_BYTES.inAll
+}
 
 interface Known {
   /** The member's state when it was last asked, as JSON: its tags, and whether a server is down. */
@@ -48,6 +53,7 @@ interface Known {
 export class OtherAgents {
   readonly #deps: OtherAgentsDeps
   readonly #known = new Map<string, Known>()
+  #nextRoundMs = Number.NEGATIVE_INFINITY
 
   constructor(deps: OtherAgentsDeps) {
     this.#deps = deps
@@ -115,7 +121,9 @@ export class OtherAgents {
    */
   async askDue(down: ReadonlySet<string>, unwellAgeMs: number): Promise<boolean> {
     const nowMs = this.#deps.clock.nowMs()
+    if (nowMs < this.#nextRoundMs) return false
     const members = this.#members()
+    this.#nextRoundMs = nowMs + crowdPauseMs(members.length)
     const wellAgeMs = Math.max(WELL_AGE_MS.min, members.length * WELL_AGE_MS.perMember)
     const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
     const hasChanged = (member: SerfMember) => this.#known.get(member.name)?.state !== stateOf(member)
@@ -171,10 +179,9 @@ export class OtherAgents {
       const others = [...this.#known.values()].flatMap(other =>
         other === known ? [] : (other.answer ?? []),
       )
-      const fits = bytes <= KEPT_BYTES.usual || sumOf(others, 'bytes') + bytes <= KEPT_BYTES.inAll
       // Only a question with a search term asks for pools and servers.
       const answer = { facts: { ...facts, pools: [], servers: [] }, atMs: askedAtMs, bytes }
-      this.#known.set(name, { ...known, answer: fits ? answer : undefined })
+      this.#known.set(name, { ...known, answer: mayKeep(bytes, others) ? answer : undefined })
     }
     const names = asked.map(({ name }) => name)
     const { failures } = await peers.askEach(
