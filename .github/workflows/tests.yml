@@ -39,6 +39,19 @@ jobs:
       - run: npm ci
       - run: npm run audit
 
+  # Fails if a cost has clearly grown, compared with its peer.
+  bench:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: node:20-bookworm
+      options: --privileged --init --cpuset-cpus 0,1 # the ratios were recorded on two cores
+    steps:
+      - uses: actions/checkout@v5
+      - uses: mamba-org/setup-micromamba@v2 # for Traefik and Kubernetes
+      - run: npm run bench -- --check
+
   # In Debian 12, because the recorded outputs are those of its Serf. The tests make namespaces, and start Docker engines.
   real-parts:
     strategy:

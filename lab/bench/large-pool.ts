@@ -4,13 +4,13 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Kubernetes, SERVICES, SLICES } from '../harness/kubernetes.ts'
-import { bareLoopback } from '../harness/namespaces.ts'
+import { median } from '../harness/median.ts'
 import { programPath } from '../harness/programs.ts'
-import { PORTS, Tier, type TierAgent } from '../harness/tier.ts'
+import type { TierAgent } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 import type { Bench } from './bench.ts'
 import { command } from './haproxy.ts'
-import { killAll } from './processes.ts'
+import { CostTier } from './cost-tier.ts'
 import { processorMs, statusMib } from './processor.ts'
 import { head, row } from './table.ts'
 
@@ -30,7 +30,7 @@ const LISTENER = 'global\n nbthread 1\n maxconn 4000\nfrontend pods\n bind :3000
 
 export async function largePoolTable(bench: Bench): Promise<void> {
   execFileSync(programPath('ip'), ['route', 'replace', 'local', PODS_NET, 'dev', 'lo'])
-  await using tier = new Tier(bareLoopback(), PORTS, bench.directory)
+  await using tier = new CostTier(bench)
   writeFileSync(join(bench.directory, 'pods.cfg'), LISTENER)
   tier.spawn([programPath('haproxy'), '-f', join(bench.directory, 'pods.cfg')])
   bench.note('the API server starts')
@@ -41,12 +41,7 @@ export async function largePoolTable(bench: Bench): Promise<void> {
   // All checks reach one listener on this machine, so they are rarer than by default.
   const web = { from: { kubernetes: 'web' }, check: { tcp: true, interval: '10s', timeout: '10s' } }
   const balancer = tier.balancer({}, { providers }, undefined, { pools: { web } })
-  try {
-    await measure(bench, service, balancer)
-  } finally {
-    await balancer.process.end('SIGKILL')
-    await killAll(bench.directory, 'haproxy')
-  }
+  await measure(bench, service, balancer)
 }
 
 async function measure(bench: Bench, service: Service, balancer: TierAgent): Promise<void> {
@@ -85,6 +80,14 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   for (let slice = 0; slice < SLICE_COUNT; slice++) await service.set(slice, PER_SLICE, 10)
   const burstMs = await untilActive(ENDPOINTS - 10 * SLICE_COUNT)
   const statusMs = await timeOf(() => balancer.status())
+  const check = ['-c', '-q', '-f', join(balancer.directory, 's/haproxy.cfg')]
+  const checkMs: number[] = []
+  while (checkMs.length < 3)
+    checkMs.push(await timeOf(async () => execFileSync(programPath('haproxy'), check)))
+  bench.ratio(
+    "large pool: one change / HAProxy's check of the file",
+    median(Object.values(times).flat()) / median(checkMs),
+  )
 
   console.log(head(`${ENDPOINTS.toLocaleString('en')} endpoints in one pool`, 'aim'))
   console.log(row(`a new one takes requests, ms (n=${CHANGES})`, times.add, [AIM_MS]))
@@ -92,6 +95,7 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   console.log(row('one that is removed is drained, ms', times.remove, [AIM_MS]))
   console.log(row('500 in 50 slices are drained, ms', [burstMs], []))
   console.log(row('from the first start until all serve, ms', [startMs], []))
+  console.log(row('haproxy -c reads the file, ms', checkMs, []))
   console.log(row('status, ms', [statusMs], []))
   console.log(row("the agent's processor, ms per change", [perChangeMs], []))
   console.log(row('… per s without changes', [idleMsPerS], []))

@@ -22,11 +22,16 @@ import { overloadTable } from './overload.ts'
 import { largePoolTable } from './large-pool.ts'
 import { proverTable } from './prover.ts'
 import { registriesTable } from './registries.ts'
-import { accessLogTable, requestTable } from './request.ts'
+import { memoryTable } from './memory.ts'
+import { type Ratios, record, regressions } from './ratios.ts'
+import { requestTable } from './request.ts'
+import { sitesTable } from './sites.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
-/** Some minutes more than it takes on two processors. */
-const DEADLINE_S = 3_000
+/** Some minutes more than it takes on two processors, without the table `memory`. */
+const DEADLINE_S = 4_000
+/** The tables that have recorded ratios. */
+const CHECKED = ['request', 'sites', 'memory', 'large-pool']
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
@@ -50,21 +55,28 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
     table: largePoolTable,
   },
-  request: { what: 'processor time of HAProxy for each request', table: requestTable },
-  access: { what: 'what the access log costs for each request', table: accessLogTable },
+  request: {
+    what: 'processor time for a request, beside plain HAProxy, Traefik and Caddy',
+    table: requestTable,
+  },
+  sites: { what: "processor time of a balancer's agent with 30 sites", table: sitesTable },
+  memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },
   prover: { what: "how much prove's own client can send", table: proverTable },
 }
 
-const HELP = `npm run bench [-- [--only TABLE,…] [--each]]
+const HELP = `npm run bench [-- [--only TABLE,…] [--each] [--minutes N] [--check | --record]]
 
 Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes about half an hour; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
+Everything takes about an hour; leave the machine alone meanwhile. lab/bench/README.md says what is measured.
 
   --only TABLE,…   only these tables:
 ${Object.entries(TABLES)
   .map(([name, { what }]) => `                     ${name.padEnd(10)} ${what}`)
   .join('\n')}
   --each           every repetition, too
+  --minutes N      the length of the load in the table memory. Default: 10
+  --check          exit with 1 if a ratio is clearly worse than in lab/bench/ratios.json. Runs ${CHECKED.join(', ')}
+  --record         run the same tables, and write their ratios into that file
 
 Example: npm run bench -- --only join,idle --each
 `
@@ -72,6 +84,9 @@ Example: npm run bench -- --only join,idle --each
 interface Options {
   readonly tables: readonly string[]
   readonly each: boolean
+  readonly minutes: number
+  readonly check: boolean
+  readonly record: boolean
 }
 
 /** @returns what to print instead, and the exit code, when it is not a measurement that is wanted */
@@ -81,16 +96,23 @@ function optionsOf(
   try {
     const flags = {
       only: { type: 'string' },
-      each: { type: 'boolean' },
+      each: { type: 'boolean', default: false },
+      minutes: { type: 'string', default: '10' },
+      check: { type: 'boolean', default: false },
+      record: { type: 'boolean', default: false },
       help: { type: 'boolean', short: 'h' },
     } as const
     const { values } = parseArgs({ args: [...argv], options: flags })
     if (values.help === true) return { text: HELP, code: 0 }
-    const tables = values.only?.split(',').filter(Boolean) ?? Object.keys(TABLES)
+    const tables =
+      values.only?.split(',').filter(Boolean) ??
+      (values.check || values.record ? CHECKED : Object.keys(TABLES))
     const unknown = tables.find(name => !Object.hasOwn(TABLES, name))
     if (unknown !== undefined)
       throw new Error(`no table "${unknown}"; there are ${Object.keys(TABLES).join(', ')}`)
-    return { tables, each: values.each === true }
+    if (!/^[1-9]\d{0,3}$/.test(values.minutes))
+      throw new Error('--minutes takes a number from 1 to 9999')
+    return { ...values, tables, minutes: Number(values.minutes) }
   } catch (error) {
     return { text: `${error instanceof Error ? error.message : String(error)}\n\n${HELP}`, code: 2 }
   }
@@ -100,7 +122,8 @@ function version(command: string, ...argv: string[]): string {
   return execFileSync(programPath(command), argv, { encoding: 'utf8' }).split('\n')[0] ?? ''
 }
 
-async function measure(directory: string, { tables, each }: Options): Promise<void> {
+async function measure(directory: string, { tables, each, minutes }: Options): Promise<Ratios> {
+  const ratios: Ratios = {}
   const gib = (totalmem() / 2 ** 30).toFixed(1)
   const load = loadavg()[0]?.toFixed(1)
   console.log(`${new Date().toISOString()}; ${cpus().length} processors (load ${load}), ${gib} GiB`)
@@ -112,11 +135,14 @@ async function measure(directory: string, { tables, each }: Options): Promise<vo
     mkdirSync(own)
     await TABLES[name]?.table({
       directory: own,
+      minutes,
+      ratio: (title, value) => void (ratios[title] = Number(value.toPrecision(3))),
       note: text => console.error(`[${performance.now().toFixed(0).padStart(7)} ms] ${name}: ${text}`),
       each: (title, values) =>
         void (each && console.log(`${title}: ${JSON.stringify(values, rounded)}`)),
     })
   }
+  return ratios
 }
 
 /** Fit to be read: a tenth is more than is known. */
@@ -130,9 +156,15 @@ if ('text' in options) {
   process[options.code === 0 ? 'stdout' : 'stderr'].write(options.text)
   process.exitCode = options.code
 } else if (directory !== undefined) {
-  await measure(directory, options)
+  const ratios = await measure(directory, options)
+  console.log()
+  for (const [name, ratio] of Object.entries(ratios)) console.log(`${name.padEnd(60)}${ratio}`)
+  const problems = options.check ? regressions(ratios) : []
+  for (const problem of problems) console.error(`FAILED: ${problem}`)
+  if (problems.length > 0) process.exitCode = 1
+  else if (options.record) record(ratios)
 } else {
-  if (options.tables.includes('idle')) packagedNode() // downloads it: the enclosure has no network
+  packagedNode() // downloads it: the enclosure has no network
   const self = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]
-  process.exitCode = await enclosed(self, INSIDE, DEADLINE_S)
+  process.exitCode = await enclosed(self, INSIDE, DEADLINE_S + 70 * options.minutes)
 }

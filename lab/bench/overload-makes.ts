@@ -1,10 +1,8 @@
 /** Three gunicorns behind each balancer that the table `overload` compares. */
-import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { condaProgram } from '../harness/conda.ts'
 import { programPath } from '../harness/programs.ts'
 import type { Tier } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
+import { startCaddy, startHaproxy, startTraefik, write } from './proxies.ts'
 
 export const HOSTS = [2, 3, 4]
 export const WORKERS = 2
@@ -28,7 +26,14 @@ export interface Make {
   start(tier: Tier): Promise<void> | void
 }
 
-export const HAND_WRITTEN: Make = { name: 'HAProxy by hand', replaces: false, start: startHaproxy }
+/** With one connection for each worker, no request waits behind a busy worker while another one is free. */
+export const HAND_WRITTEN: Make = {
+  name: 'HAProxy by hand',
+  replaces: false,
+  start: withGunicorns((...args) =>
+    startHaproxy(...args, ['option httpchk GET /', `default-server maxconn ${WORKERS}`]),
+  ),
+}
 
 export const MAKES: readonly Make[] = [
   { name: 'Muster as init sets it up', replaces: true, start: tier => startMuster(tier, {}) },
@@ -38,8 +43,8 @@ export const MAKES: readonly Make[] = [
     start: tier => startMuster(tier, { check: { http: '/' } }),
   },
   HAND_WRITTEN,
-  { name: 'Traefik', replaces: false, start: startTraefik },
-  { name: 'Caddy', replaces: false, start: startCaddy },
+  { name: 'Traefik', replaces: false, start: withGunicorns(startTraefik) },
+  { name: 'Caddy', replaces: false, start: withGunicorns(startCaddy) },
 ]
 
 /** Resolves when each host has one replica, so that none moves during the measurement. */
@@ -57,48 +62,8 @@ async function startMuster(tier: Tier, pool: object): Promise<void> {
   )
 }
 
-/** With one connection for each worker, no request waits behind a busy worker while another one is free. */
-function startHaproxy(tier: Tier): void {
-  const servers = startGunicorns(tier).map(
-    (address, index) => `server web${index} ${address} check maxconn ${WORKERS}`,
-  )
-  const lines = [
-    'listen web',
-    `bind ${new URL(tier.site).host}`,
-    'mode http',
-    'balance leastconn',
-    'option httpchk GET /',
-    'timeout connect 5s',
-    'timeout client 30s',
-    'timeout server 30s',
-    ...servers,
-  ]
-  tier.run('haproxy', [
-    programPath('haproxy'),
-    '-f',
-    write(tier, 'haproxy.cfg', `${lines.join('\n  ')}\n`),
-  ])
-}
-
-function startTraefik(tier: Tier): void {
-  const servers = startGunicorns(tier).map(address => ({ url: `http://${address}` }))
-  const http = {
-    routers: { web: { rule: 'PathPrefix(`/`)', service: 'web' } },
-    services: { web: { loadBalancer: { servers } } },
-  }
-  tier.run('traefik', [
-    condaProgram('traefik'),
-    '--global.checkNewVersion=false',
-    `--entryPoints.web.address=${new URL(tier.site).host}`,
-    `--providers.file.filename=${write(tier, 'routes.yaml', JSON.stringify({ http }))}`,
-  ])
-}
-
-function startCaddy(tier: Tier): void {
-  const { host, hostname } = new URL(tier.site)
-  const text = `{\n admin off\n}\nhttp://${host} {\n bind ${hostname}\n reverse_proxy ${startGunicorns(tier).join(' ')}\n}\n`
-  const homes = { XDG_CONFIG_HOME: tier.directory, XDG_DATA_HOME: tier.directory }
-  tier.run('caddy', [programPath('caddy'), 'run', '--config', write(tier, 'Caddyfile', text)], homes)
+function withGunicorns(startProxy: typeof startCaddy): Make['start'] {
+  return tier => void startProxy(tier, new URL(tier.site).host, startGunicorns(tier))
 }
 
 /** @returns their addresses */
@@ -123,11 +88,4 @@ function gunicorn(tier: Tier, address: string): string[] {
 /** Call it before a make starts. */
 export function writeApp(tier: Tier): void {
   write(tier, 'app.py', APP)
-}
-
-/** @returns the file's path */
-function write(tier: Tier, name: string, text: string): string {
-  const path = join(tier.directory, name)
-  writeFileSync(path, text)
-  return path
 }
