@@ -90,6 +90,25 @@ test('a POST whose server dies gets a 502 and runs once, also if the client repe
       }
 })
 
+test.each([false, true])(
+  'with reuse_unsafe: %s, POSTs share connections or not, and none runs twice',
+  async reuse_unsafe => {
+    const used = new WeakSet<object>()
+    let runs = 0
+    // The server dies under each POST that comes on a used connection.
+    const servers = await serversWith(1, ({ method, socket }, response) => {
+      if (method === 'POST') runs++
+      if (used.has(socket)) socket.destroy()
+      else response.end()
+      used.add(socket)
+    })
+    const site = await siteWith(servers, { pools: { web: { reuse_unsafe } } })
+    const statuses = (await curl(...STATUS, '--data', 'x', `${site.http}/[1-40]`)).trim().split(' ')
+    expect(new Set(statuses)).toEqual(new Set(reuse_unsafe ? ['200', '502'] : ['200']))
+    expect(runs).toBe(40)
+  },
+)
+
 test.each([1, 4])(
   'with %i servers, a GET that ends them runs twice, and the same GET again runs once',
   async serverCount => {

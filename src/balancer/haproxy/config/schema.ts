@@ -169,6 +169,11 @@ const pool = settings({
         ),
     }),
   ).describe('TLS to servers. Default: off.'),
+  reuse_unsafe: flag
+    .default(false)
+    .describe(
+      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([sites.md](sites.md#many-posts)).',
+    ),
   retries,
   hold: section({
     time: duration
@@ -681,6 +686,7 @@ function checkTcp(given: z.output<typeof pool>, report: ReportProblem): void {
   if ((hold.time ?? 0) > 0) report(['hold'], 'mode tcp has no requests that could wait')
   if (given.protocol !== 'h1') report(['protocol'], 'mode tcp forwards bytes unchanged')
   if (given.error_page !== null) report(['error_page'], 'mode tcp cannot answer with a page')
+  if (given.reuse_unsafe) report(['reuse_unsafe'], 'mode tcp cannot share connections')
   if (retries.unsafe) report(['retries', 'unsafe'], 'mode tcp repeats connections only')
   if (/^(?:uri|url_param|hdr)/.test(balance)) report(['balance'], 'mode tcp cannot see requests')
 }

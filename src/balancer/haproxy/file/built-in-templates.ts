@@ -4,6 +4,7 @@ import {
   ONLY_QUEUE_CONNECTIONS,
   REPEATABLE_BYTES_MAX,
 } from '../config/config.ts'
+import { attemptExpression } from './lua.ts'
 
 /**
  * The two built-in templates, and their common parts.
@@ -142,17 +143,18 @@ frontend {{name}}
     {{../dashboard.rule}}
 {{/if}}
 {{#if routes}}
-    acl repeatable method GET HEAD OPTIONS
-    acl tunnel req.hdr(upgrade) -m found
+    http-request set-var(txn.muster_site) req.hdr(host),host_only
+    http-request set-var(txn.muster_unsafe) int(1) if !{ method GET HEAD OPTIONS } || { req.hdr(upgrade) -m found }
+    acl muster.unsafe var(txn.muster_unsafe) -m found
 {{/if}}
 {{#each routes}}
 {{#each hosts}}
-    acl {{../id}}.host req.hdr(host),host_only -i -m {{match}} {{value}}
+    acl {{../id}}.host var(txn.muster_site) -i -m {{match}} {{value}}
 {{/each}}
 {{#each pathTests}}
     acl {{../id}}.path {{this}}
 {{/each}}
-    use_backend {{pool}}.unsafe if {{condition}} !repeatable or {{condition}} tunnel
+    use_backend {{pool}}.unsafe if muster.unsafe {{condition}}
     use_backend {{pool}} if {{condition}}
 {{/each}}
 {{#if pool}}
@@ -316,33 +318,32 @@ const QUEUE_SERVER = `
 
 /**
  * Settings for requests that must not run twice. Each request gets a new connection, because an idle one
- * may be dead: its host is gone, or the server closes it (Node.js does after 5 s). With TLS, new
- * connections are expensive, so they are reused for a second (docs/decisions/0012).
+ * may be dead: its host is gone, or the server is just closing it. With `reuse_unsafe`, idle
+ * connections are kept, but for a shorter time than applications keep them (docs/decisions/0012).
  *
  * `option http-server-close` would send `Connection: close`. A server that refuses an upload would then
  * reset the connection, and its answer would be lost.
  *
- * `observe` has no effect on a server with `track`. So the Lua fetch `muster_attempt` marks dead servers
+ * `observe` has no effect on a server with `track`. So `attemptExpression` marks dead servers
  * as down instead. It is set as the connection's name, because that is the only expression that HAProxy
- * evaluates for each attempt. The fetch returns no value, so TLS sends no SNI.
+ * evaluates for each attempt. It has no value, so TLS sends no SNI. HAProxy 3 evaluates `sni` twice.
  */
 const UNSAFE = `
     retry-on {{retryOnUnsafe}}
 {{#each watchLinesUnsafe}}
     {{this}}
 {{/each}}
-{{#if serverTls}}
-    http-reuse aggressive
-    default-server pool-purge-delay 1s sni lua.muster_attempt
-{{else}}
     http-reuse always
-    default-server pool-max-conn 0
-.if version_atleast(3.2)
-    default-server pool-conn-name lua.muster_attempt
+    default-server {{#if settings.reuse_unsafe}}pool-purge-delay 100ms{{else}}pool-max-conn 0{{/if}}
+.if version_before(3.0)
+    default-server sni ${attemptExpression('{{name}}', 1)}
+{{#unless serverTls}}
+.elif version_atleast(3.2)
+    default-server pool-conn-name ${attemptExpression('{{name}}', 1)}
+{{/unless}}
 .else
-    default-server sni lua.muster_attempt
+    default-server sni ${attemptExpression('{{name}}', 2)}
 .endif
-{{/if}}
 {{#if stickOn}}
     stick on {{stickOn}} table {{name}}
 {{/if}}`

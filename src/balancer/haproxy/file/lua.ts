@@ -23,13 +23,37 @@ export function watchLines(repeatsMax: number): string[] {
     'tcp-response content accept if { srv_name muster_queue }',
   ]
   const watch = `tcp-response content lua.muster_watch ${repeatsMax}`
-  if (repeatsMax === 0) return [...forEachAttempt, watch]
+  if (repeatsMax === 0)
+    return [
+      ...forEachAttempt,
+      'tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms)',
+      // This rule waits for the answer. So Lua runs only if none comes, or a 425.
+      'tcp-response content accept if { status 100:424 426:999 }',
+      watch,
+    ]
   return [
     'http-request set-var(txn.muster_url) url32',
     ...forEachAttempt,
     'tcp-response content set-var(txn.muster_sent) var(txn.muster_sent,0),add(1),unset-var(txn.muster_since)',
     `${watch} if { var(txn.muster_sent) -m int gt ${repeatsMax} } || { var(proc.muster_suspects) -m found }`,
   ]
+}
+
+/** A request marks servers as down after this many failed connections, as `error-limit` does. */
+const FAILURES_MAX = 3
+
+/**
+ * Returns an expression that lists the servers of a request's attempts, such as `slot2/slot1/`. `field`
+ * ends the expression while the list is short, so an ordinary request runs no Lua. It never has a value.
+ * @param evaluations how often HAProxy evaluates the expression for one attempt
+ */
+export function attemptExpression(pool: string, evaluations: number): string {
+  return [
+    'srv_name,concat(/,txn.muster_tried),set-var(txn.muster_tried)',
+    `field(${FAILURES_MAX + 2},/)`,
+    'concat(=,txn.muster_tried),concat(=,txn.muster_sent)',
+    `lua.muster_attempt(${pool},${evaluations})`,
+  ].join()
 }
 
 /**
@@ -61,14 +85,14 @@ export function isLuaNoise(line: string): boolean {
 }
 
 /**
- * Muster's Lua script for HAProxy. Its two actions and one fetch do what HAProxy's own rules cannot do
- * (docs/decisions/0022). An ordinary GET runs none of them.
+ * Muster's Lua script for HAProxy. Its two actions and one converter do what HAProxy's own rules cannot do
+ * (docs/decisions/0022). A request that is answered at its first attempt runs none of them, so
+ * HAProxy's threads do not wait for Lua's one lock.
  */
 export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
 
 local SUSPECT_MS = 600000
 local SUSPECTS_MAX = 1000
-local FAILURES_MAX = 3 -- as \`error-limit\`
 
 -- Requests that have lost their last attempt, too. They may crash servers, so they are not repeated.
 -- Maps the hash of host, path and query to the time when that ends.
@@ -130,10 +154,13 @@ local function watch(txn, repeats_max)
     txn:set_var('txn.muster_excused', 1)
     if has_error then return end
     -- Version 2.6 has no code for a reset. It refuses to yield after one, and repeats the request.
-    if core.get_info().Version:find('^2%.6') then
+    local version = core.get_info().Version
+    if version:find('^2%.6') then
       act.wake_time(1)
       return act.YIELD
     end
+    -- Version 2.8 shows a reset in no way. But only the last server of a pool gets the repeat of its own request.
+    if version:find('^2%.') and txn.f:nbsrv(txn.f:be_name()) <= 1 and not is_suspect then return end
   end
   add_suspect(txn, url)
   return answer(txn, 502)
@@ -147,22 +174,21 @@ local function wait(txn, wait_ms)
   while txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} and may_wait() do core.msleep(50) end
 end
 
--- Runs before each attempt of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
+-- Runs before the later attempts of a request in \`POOL.unsafe\`, and gives no value. \`leastconn\` prefers dead servers, so
 -- the request would go to and fro between two of them. So it marks them down, until their next good check.
-local function attempt(txn)
-  -- HAProxy 3 evaluates \`sni\` twice for each attempt. Older versions do it once, and have no \`txn.conn_retries\`.
-  local retries = txn.f.txn_conn_retries and txn.f:txn_conn_retries()
-  if retries then
-    if retries == txn:get_var('txn.muster_retries') then return end
-    txn:set_var('txn.muster_retries', retries)
+local function attempt(text, pool, evaluations)
+  local list, sent = text:match('=(.*)=(.*)')
+  local earlier = {} -- the servers of the earlier attempts, the last one first
+  local position, failures = 0, -(tonumber(sent) or 0)
+  for name in list:gmatch('[^/]+') do
+    if position > 0 and position % tonumber(evaluations) == 0 then
+      table.insert(earlier, name)
+      if name ~= 'muster_queue' then failures = failures + 1 end
+    end
+    position = position + 1
   end
-  local last, failures = txn:get_var('txn.muster_server'), txn:get_var('txn.muster_failures') or 0
-  txn:set_var('txn.muster_server', txn.f:srv_name())
-  if last == nil or last == 'muster_queue' then return end
-  txn:set_var('txn.muster_failures', failures + 1)
-  if failures + 1 < FAILURES_MAX + (txn:get_var('txn.muster_sent') or 0) then return end
-  local pool = core.backends[txn.f:be_name():match('^[^.]+')]
-  local server = pool and pool.servers[last]
+  if failures < ${FAILURES_MAX} or earlier[1] == 'muster_queue' then return end
+  local server = core.backends[pool].servers[earlier[1]]
   if server then server:check_force_down() end
 end
 
@@ -175,5 +201,5 @@ end
 
 register('muster_watch', 'tcp-res', watch)
 register('muster_wait', 'http-req', wait)
-core.register_fetches('muster_attempt', attempt)
+core.register_converters('muster_attempt', attempt)
 `
