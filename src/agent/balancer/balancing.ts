@@ -384,7 +384,7 @@ export async function startBalancing(
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
       notableVisitors: () => haproxy.notableVisitors(paths, clock),
-      serverCounters: () => haproxy.serverCounters(paths, clock, endpointsOf),
+      serverCounters: before => haproxy.serverCounters(paths, clock, endpointsOf, before),
       longSessions,
     }),
   })

@@ -46,11 +46,11 @@ export function accessRecordOf(
   const isSuspect = isWatched && ending === 'SH' && backend === pool && isRepeated
   const isStalledUpload = isWatched && ending === 'sH'
   return {
+    pool,
     ...request,
     ending,
     isSuspect,
     isStalledUpload,
-    pool,
     server: hasServer ? member : undefined,
     address: hasServer ? address : undefined,
   }

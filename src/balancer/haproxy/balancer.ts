@@ -342,6 +342,7 @@ export class Balancer implements AsyncDisposable {
     const { lastFailure } = this.#passes
     const passProblem = lastFailure === undefined ? undefined : problemOf(lastFailure)
     const isUnreachable = lastFailure instanceof RuntimeSocketError
+    const parts = this.#parts
     return {
       haproxy: {
         version,
@@ -355,9 +356,12 @@ export class Balancer implements AsyncDisposable {
       runtimeCommands: reconciler.commandCount,
       refused: this.#filter.refusedCount,
       problem: reconciler.problem ?? this.#startProblem ?? passProblem,
-      missingSettings: missingSettings(control.loaded, reconciler.layout.config, server =>
-        hasMember(server, this.#parts),
-      ),
+      // The search reads the whole file, and few callers need it.
+      get missingSettings() {
+        return missingSettings(control.loaded, reconciler.layout.config, server =>
+          hasMember(server, parts),
+        )
+      },
       lacksAccessLog: reconciler.layout.hasUserTemplate && !logsToStdout(control.loaded),
       drifts: reconciler.drift.reports,
       detections: reconciler.decisions.detections,

@@ -97,11 +97,11 @@ function changeSince(before: BackendTotals | undefined, now: BackendTotals) {
   // A connection that the server resets before its answer counts on both sides.
   const failed = Math.max(errors + Math.max(0, since('unanswered') - clientAborts), brokenOff)
   return {
+    failed,
     ...now,
     requests: since('requests'),
     answers: Math.max(0, since('answers') - clientAborts),
     errors,
-    failed,
     clientAborts,
     hasEarlyEnds: failed + clientAborts + since('responseErrors') + since('serverAborts') > 0,
   }

@@ -26,7 +26,7 @@ test('a sample adds up both backends of a server, and tells a stream from a requ
     balancer,
     accessLog: { read: () => undefined },
     notableVisitors: () => notableVisitors(paths, systemClock),
-    serverCounters: () => serverCounters(paths, systemClock, () => undefined),
+    serverCounters: before => serverCounters(paths, systemClock, () => undefined, before),
     longSessions: () => longSessions(paths, systemClock),
   })
   const scope = new Scope()

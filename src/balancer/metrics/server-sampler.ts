@@ -2,10 +2,17 @@ import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
 import type { Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
 
+/** The counters of the servers in one worker of HAProxy, by `backend/server`. */
+interface WorkerCounters {
+  readonly pid: number | undefined
+  readonly rows: Map<string, ServerCounters>
+}
+
 /** The functions that query HAProxy. Each can throw a `RuntimeSocketError`. */
 export interface ServerSamplerDeps {
   readonly balancer: Pick<Balancer, 'poolOfBackend'>
-  readonly serverCounters: () => Promise<{
+  /** Returns the counters of the servers. It may leave out free slots that are as they were `before`. */
+  readonly serverCounters: (before: WorkerCounters | undefined) => Promise<{
     readonly pid: number | undefined
     readonly servers: readonly ServerCounters[]
   }>
@@ -44,10 +51,7 @@ type Change = ServerCounters & { readonly pool: string }
 /** Turns the counters of HAProxy's servers into one sample for each address of a pool. */
 export class ServerSampler {
   readonly #deps: ServerSamplerDeps
-  /**
-   * HAProxy's worker and its server counters at the last read. The keys of `rows` are `backend/server`.
-   */
-  #last: { readonly pid: number | undefined; readonly rows: Map<string, ServerCounters> } | undefined
+  #last: WorkerCounters | undefined
   #readAtMs = Number.NEGATIVE_INFINITY
   #serverCount = 0
   #backups: readonly BackupServer[] = []
@@ -85,14 +89,16 @@ export class ServerSampler {
   }
 
   async #ask(nowMs: number): Promise<Omit<OfServers, 'serverSpanMs'>> {
-    const { pid, servers: all } = await this.#deps.serverCounters()
-    const rows = new Map(all.map(row => [nameOf(row), row]))
-    const before = this.#last ?? { pid, rows }
-    this.#last = { pid, rows }
+    const { pid, servers: all } = await this.#deps.serverCounters(this.#last)
+    const before = this.#last ?? { pid, rows: new Map(all.map(row => [nameOf(row), row])) }
     const isReloaded = before.pid !== pid
+    const rows = isReloaded ? new Map<string, ServerCounters>() : before.rows
+    this.#last = { pid, rows }
     const changes = all.flatMap(row => {
       const pool = this.#deps.balancer.poolOfBackend(row.backend)
-      const earlier = isReloaded ? undefined : before.rows.get(nameOf(row))
+      const earlier = rows.get(nameOf(row))
+      // The row of a free slot is kept for long. Only its copy lets go of HAProxy's whole answer.
+      rows.set(nameOf(row), isInMaintenance(row) ? structuredClone(row) : row)
       const change = changeSince(earlier, row)
       this.#isListOutdated ||= change.requests + change.answers > 0 || row.open !== earlier?.open
       return pool === undefined || row.server === QUEUE ? [] : { pool, ...change }

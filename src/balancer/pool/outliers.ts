@@ -208,8 +208,8 @@ export class Outliers {
     for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
     const limits = limitsOf([...this.#histories.values()], settings)
     const all = servers.map(server => ({
-      ...server,
       history: this.#histories.get(server.key) as History,
+      ...server,
     }))
     const total = countsOf(
       all.filter(({ history }) => !isEjected(history)).map(({ traffic }) => traffic),

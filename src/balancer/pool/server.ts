@@ -194,7 +194,7 @@ export const NO_SITE_POOL = 'muster-no-site'
 
 /** Returns the pool of a backend or server: `web` for `web.unsafe` and `web/slot1`. */
 export function poolOf(backend: string): string {
-  const [name = ''] = backend.split('/', 1)
+  const name = backend.includes('/') ? backend.slice(0, backend.indexOf('/')) : backend
   return name.endsWith('.unsafe') ? name.slice(0, -'.unsafe'.length) : name
 }
 

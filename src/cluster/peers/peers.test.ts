@@ -25,3 +25,22 @@ test('a member cannot pass the stream that a balancer opens to it on to another 
   expect(await text(await streams.open('lb-1', signal))).toBe('lb-1')
   await expect(streams.open('impostor', signal)).rejects.toThrow('refuses the stream')
 })
+
+test('only 32 members of one address are asked, and a later member elsewhere still is', async () => {
+  await using scope = new Scope()
+  const memberAt = (ip: string, name: string) => ({ name, ip, port: 1, status: 'alive' })
+  const invented = Array.from({ length: 100 }, (_, n) => memberAt('127.0.0.9', `x${n}`))
+  const members = [memberAt('127.0.0.1', 'lb'), ...invented, memberAt('127.0.0.2', 'web')]
+  const serf = { members: () => members, local: () => members[0] }
+  const config = { cluster: { bind: members[0] }, api: { peer_port: freePort(systemRandom) } }
+  const deps = { clock: systemClock, log: silentLog, ring: { keys: [Buffer.alloc(32, 1)] } }
+  const peers = await startPeers(
+    config as never,
+    { ...deps, serf: serf as never, backend: () => undefined },
+    scope,
+  )
+  const names = members.slice(1).map(({ name }) => name)
+  const { failures } = await peers.askEach(names, 'GET /v1/facts', {})
+  const tried = names.filter(name => !failures.get(name)?.message.includes('is not asked'))
+  expect(tried).toEqual([...names.slice(0, 32), 'web'])
+})

@@ -122,3 +122,9 @@ test("a cloud's metadata address is no server, even for a balancer with a link-l
     expect(isServerAddress(ip, '169.254.0.1')).toBe(false)
   expect(isServerAddress('169.254.0.2', '169.254.0.1')).toBe(true)
 })
+
+test('a range that overlaps earlier ports keeps its other ports', () => {
+  const { endpoints, refused } = readEndpoints({ 'pool.web': '5!+2-3!+1-6' }, 'web')
+  expect(endpoints.filter(({ state }) => state === 'ready').map(({ port }) => port)).toEqual([1, 4, 6])
+  expect(refused).toEqual(['pool web: 1-6 has a port that is listed twice'])
+})

@@ -286,11 +286,32 @@ export class Decisions {
   }
 
   /**
-   * Returns a function that finds a server in HAProxy by its address. If a user's template
-   * has set another port, or none, finds the server by its IP address. The server's `sessions`
-   * include those in the pool's second backend, `<pool>.unsafe`.
+   * Returns a function that finds a server in HAProxy. The server's `sessions` include those in the pool's
+   * second backend, `<pool>.unsafe`.
    */
-  #serverFinder({ servers, loaded }: ObservedServers): (server: Server) => ObservedServer | undefined {
+  #serverFinder(observed: ObservedServers): (server: Server) => ObservedServer | undefined {
+    const { servers, loaded } = observed
+    const lines = serverLines(loaded)
+    let search: ((server: Server) => string) | undefined // made only if a server is not in its slot
+    return server => {
+      const { pool, ip, port } = server.wanted
+      const slot = `${pool}/${this.#layout.slotOf(server) ?? ''}`
+      const inSlot = this.#layout.hasUserTemplate ? undefined : servers.get(slot)
+      const isInSlot = inSlot?.ip === ip && inSlot.port === port && inSlot.admin !== 'maint'
+      const key = isInSlot ? slot : (search ??= this.#keyFinder(observed))(server)
+      const state = isInSlot ? inSlot : servers.get(key)
+      if (lines.get(key)?.backup === true) this.backupKeys.add(server.key)
+      if (state?.sessions === undefined) return state
+      const unsafe = servers.get(key.replace('/', '.unsafe/'))
+      return { ...state, sessions: state.sessions + (unsafe?.sessions ?? 0) }
+    }
+  }
+
+  /**
+   * Returns a function that finds a server's `backend/server` by its address, or else returns ''. If a user's
+   * template has set another port, or none, finds the server by its IP address.
+   */
+  #keyFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
     const lines = serverLines(loaded)
     const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
     // Leave out servers with `track`: they only repeat the check results of others.
@@ -322,12 +343,8 @@ export class Decisions {
       const found =
         inOwnBackend.length > 0 ? inOwnBackend : matches.filter(([key]) => isSearched(backendOf(key)))
       // A free slot keeps its last address, so several servers can match. Prefer one in use.
-      const [key = '', state] =
-        found.findLast(([, { admin }]) => admin !== 'maint') ?? found.at(-1) ?? []
-      if (lines.get(key)?.backup === true) this.backupKeys.add(serverKey(pool, endpoint))
-      if (state?.sessions === undefined) return state
-      const unsafe = servers.get(key.replace('/', '.unsafe/'))
-      return { ...state, sessions: state.sessions + (unsafe?.sessions ?? 0) }
+      const [key = ''] = found.findLast(([, { admin }]) => admin !== 'maint') ?? found.at(-1) ?? []
+      return key
     }
   }
 

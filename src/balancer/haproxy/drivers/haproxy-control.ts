@@ -64,6 +64,7 @@ export class HaproxyControl {
   #textOnDisk: string | undefined
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: Structure | undefined
+  #lastServers: ReadonlyMap<string, ObservedServer> | undefined
   #nextWorkerCheckMs = 0
   #nextRecreateMs = 0
 
@@ -116,7 +117,8 @@ export class HaproxyControl {
         session.command('show servers state'),
       ])
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
-      const servers = parseServersState(shown)
+      const servers = parseServersState(shown, this.#lastServers)
+      this.#lastServers = servers
       const more = withStatistics.size === 0 ? [] : showStatisticsOf(withStatistics, shown)
       for (const answer of await Promise.all(more.map(line => session.command(line))))
         addStatistics(servers, answer)

@@ -45,19 +45,26 @@ export function serverStatistics(
   )
 }
 
-/** Reads the counters of all servers in the current worker. @throws RuntimeSocketError */
+/**
+ * Reads the counters of the servers in the current worker.
+ * @param before earlier counters. If they are from the same worker, free slots without news are left out
+ * @throws RuntimeSocketError
+ */
 export function serverCounters(
   sockets: Sockets,
   clock: Clock,
   endpointsOf: EndpointsOf,
+  before?: { readonly pid: number | undefined; readonly rows: ReadonlyMap<string, ServerCounters> },
 ): Promise<{ readonly pid: number | undefined; readonly servers: readonly ServerCounters[] }> {
-  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => ({
-    pid: numberIn(await session.command('show info'), 'Pid'),
-    servers: parseServers(await session.command(SHOW_STATISTICS)).map(row => {
+  return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
+    const pid = numberIn(await session.command('show info'), 'Pid')
+    const known = before?.pid === pid ? before?.rows : undefined
+    const servers = parseServers(await session.command(SHOW_STATISTICS), known).map(row => {
       const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
       return address === undefined ? row : { ...row, address }
-    }),
-  }))
+    })
+    return { pid, servers }
+  })
 }
 
 /** Counts the long sessions of each `backend/server`. For that, HAProxy has to list all sessions. @throws RuntimeSocketError */

@@ -75,9 +75,9 @@ export class RunningTotals {
     void this.#readOld(oldPids)
     const old = groupBy([...this.#old.values()].flat(), ({ backend }) => backend)
     const totals = backends.map(counters => ({
+      openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
       ...counters,
       ...this.#totals.get(counters.backend),
-      openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
     }))
     this.#totals = new Map(totals.map(counters => [counters.backend, sumsOf(name => counters[name])]))
     return totals

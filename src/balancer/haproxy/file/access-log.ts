@@ -53,7 +53,7 @@ export function parseAccessLine(line: string): AccessLine | undefined {
   const grpcStatus = /^\d{1,2}$/.test(grpc) ? Number(grpc) : undefined
   // Only the signs of an IPv6 address are decoded.
   const names = { host: valueOf(host)?.replace(/%5B|%3A|%5D/g, decodeURIComponent), id: valueOf(id) }
-  return { ...numbers, grpcStatus, client, method, path, ending, backend, server, address, ...names }
+  return { grpcStatus, client, method, path, ending, backend, server, address, ...numbers, ...names }
 }
 
 /** Returns a log field's value, or undefined if it has none. HAProxy writes `-` for such a field. */

@@ -1,3 +1,4 @@
+import { memoize } from '../../../base/tools/index.ts'
 import type { Structure } from './config-structure.ts'
 
 /** A file that the configuration names, and what HAProxy uses it for. */
@@ -70,7 +71,7 @@ const CA_FILE = / (?:ca-file|crl-file|ca-verify-file|ca-sign-file) (\S+)/g
  * Lists the files that a configuration names. A file that is used in two ways, such as map and ACL, gets
  * the kind `other`.
  */
-export function references(structure: Structure): readonly Reference[] {
+export const references = memoize((structure: Structure): readonly Reference[] => {
   const kinds = new Map<string, Reference['kind']>()
   const bases = basesIn(structure)
   const allLines = structure.flatMap(({ lines, servers }) => [
@@ -85,7 +86,7 @@ export function references(structure: Structure): readonly Reference[] {
       kinds.set(path, known === undefined || known === kind ? kind : 'other')
     }
   return [...kinds].map(([path, kind]) => ({ path, kind }))
-}
+})
 
 function* referencesIn(line: string, bases: Bases): Generator<Reference> {
   const unordered = new Set([...line.matchAll(UNORDERED_MAP)].map(([, path]) => path))

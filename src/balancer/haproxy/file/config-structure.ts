@@ -1,4 +1,5 @@
 import { isIP, SocketAddress } from 'node:net'
+import { memoize } from '../../../base/tools/index.ts'
 import { SECTIONS } from '../config/sections.ts'
 
 /** The settings of a server that it can inherit from `default-server` lines. */
@@ -221,16 +222,12 @@ export function withDisabledServers(text: string, servers: readonly string[]): s
   return lines.join('\n')
 }
 
-const serverLinesOf = new WeakMap<Structure, ReadonlyMap<string, ServerLine>>()
-
 /** Maps `backend/server` to the server's line. Leaves out lines inside an `.if`. */
-export function serverLines(structure: Structure): ReadonlyMap<string, ServerLine> {
-  const known = serverLinesOf.get(structure)
-  if (known !== undefined) return known
-  const lines = new Map(structure.flatMap(({ servers }) => servers.map(line => [line.key, line])))
-  serverLinesOf.set(structure, lines)
+export const serverLines = memoize((structure: Structure): ReadonlyMap<string, ServerLine> => {
+  const lines = new Map<string, ServerLine>()
+  for (const { servers } of structure) for (const line of servers) lines.set(line.key, line)
   return lines
-}
+})
 
 /** Returns `web` for the server `web/slot1`. */
 export function backendOf(server: string): string {

@@ -43,7 +43,7 @@ export function isSameHaproxy(before: Observation | undefined, now: Observation)
   if (before.servers.size !== now.servers.size) return false
   for (const [key, server] of now.servers) {
     const old = before.servers.get(key)
-    if (COMPARED_FIELDS.some(field => old?.[field] !== server[field])) return false
+    if (old !== server && COMPARED_FIELDS.some(field => old?.[field] !== server[field])) return false
   }
   return true
 }

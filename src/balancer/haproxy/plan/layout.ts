@@ -1,4 +1,4 @@
-import { poolOf, type Server, serverKey, toTemplateServer } from '../../pool/index.ts'
+import { poolOf, type Server, toTemplateServer } from '../../pool/index.ts'
 import { type BalancerConfig, probesLikeHaproxy } from '../config/config.ts'
 import {
   type LineCache,
@@ -153,15 +153,16 @@ export class Layout {
   /** Returns a function that finds these servers on the lines of HAProxy's file. */
   serverFinder(servers: readonly Readonly<Server>[]): ServerFinder {
     if (!this.usesSlots) return finderByLine(serversInFile(servers), this.staticServers())
-    const byKey = new Map(servers.map(server => [server.key, server]))
+    const bySlot = new Map(
+      servers.map(server => [this.#slots.get(server.wanted.pool)?.slotOf(server.endpoint), server]),
+    )
     return backend => {
-      const pool = poolOf(backend)
-      const slots = this.#slots.get(pool)
+      const slots = this.#slots.get(poolOf(backend))
       return line => {
         const slot = slots?.get(line.name)
         if (slot === undefined) return 'unmanaged'
         if (slot.occupant === undefined) return 'free'
-        return byKey.get(serverKey(pool, slot.occupant)) ?? 'unmanaged'
+        return bySlot.get(slot) ?? 'unmanaged'
       }
     }
   }

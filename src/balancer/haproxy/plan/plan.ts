@@ -133,7 +133,11 @@ function lineReasons(loaded: Structure, { config, servers }: Wanted): string[] {
   if (loaded === config) return []
   const reasons: string[] = []
   const before = serverLines(loaded)
-  for (const [server, line] of serverLines(config)) {
+  const changed = config.flatMap((section, at) =>
+    section.servers.filter((line, index) => line !== loaded[at]?.servers[index]),
+  )
+  for (const line of changed) {
+    const server = line.key
     const old = before.get(server)
     const owner = servers.get(server)?.owner
     if (old === undefined || old === line || owner === undefined) continue
@@ -196,12 +200,12 @@ export function serversToDisableInFile(running: Running, wanted: Wanted): string
 function downServers(running: Running, wanted: Wanted): Set<string> {
   const down = new Set<string>()
   const downEndpoints = endpointsOf(running, ({ isUp }) => isUp === false)
-  for (const [server, line] of serverLines(wanted.config)) {
-    const target = wanted.servers.get(server)
-    if (target === undefined || line.disabled || line.track !== undefined || !line.checked) continue
+  for (const [server, target] of wanted.servers) {
+    if (target.startsDown !== true && downEndpoints.size === 0) continue
+    const line = serverLines(wanted.config).get(server)
+    if (line === undefined || line.disabled || line.track !== undefined || !line.checked) continue
     if ((target.admin ?? 'ready') !== 'ready') continue
-    const isDown = downEndpoints.size > 0 && downEndpoints.has(endpointKey(server, line))
-    if (target.startsDown === true || isDown) down.add(server)
+    if (target.startsDown === true || downEndpoints.has(endpointKey(server, line))) down.add(server)
   }
   return down
 }

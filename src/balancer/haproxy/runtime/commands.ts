@@ -86,12 +86,31 @@ const IS_CHECKING_BIT = 0x01
 const SERVER_STATE =
   /^\d+ (\S+) \S+ (\S+) (\S+) (\S+) (\S+) (\S+)(?: \S+){5} (\S+) (\S+)(?: \S+){3} (\S+)/gm
 
-/** Reads `show servers state`. @returns the servers by `backend/server` */
-export function parseServersState(text: string): Map<string, ObservedServer> {
+/**
+ * Reads `show servers state`.
+ * @param before the last result. Its unchanged entries are used again, which saves most of the garbage of a pass
+ * @returns the servers by `backend/server`
+ */
+export function parseServersState(
+  text: string,
+  before?: ReadonlyMap<string, ObservedServer>,
+): Map<string, ObservedServer> {
   const states = new Map<string, ObservedServer>()
+  const earlier = before?.entries() // HAProxy keeps the order
   for (const cells of text.matchAll(SERVER_STATE)) {
-    const [, backend, name, ip = '', state, admin, weight, check, agentCheck, port] = cells
-    states.set(`${backend}/${name}`, {
+    const {
+      1: backend,
+      2: name,
+      3: ip = '',
+      4: state,
+      5: admin,
+      6: weight,
+      7: check,
+      8: agentCheck,
+      9: port,
+    } = cells
+    const key = `${backend}/${name}`
+    const server = {
       ip,
       port: Number(port),
       weight: Number(weight),
@@ -99,9 +118,25 @@ export function parseServersState(text: string): Map<string, ObservedServer> {
       isUp: state !== '0',
       isChecked: ((Number(check) | Number(agentCheck)) & HAS_CHECK_BIT) !== 0,
       isChecking: (Number(check) & IS_CHECKING_BIT) !== 0,
-    })
+    }
+    const last = earlier?.next().value
+    if (last?.[0] === key && isSame(last[1], server)) states.set(last[0], last[1])
+    else states.set(key, { ...server, ip: Buffer.from(ip).toString() }) // `ip` would keep the whole text in memory
   }
   return states
+}
+
+function isSame(a: ObservedServer, b: ObservedServer): boolean {
+  return (
+    a.ip === b.ip &&
+    a.port === b.port &&
+    a.weight === b.weight &&
+    a.admin === b.admin &&
+    a.isUp === b.isUp &&
+    a.isChecked === b.isChecked &&
+    a.isChecking === b.isChecking &&
+    a.sessions === b.sessions
+  )
 }
 
 function adminOf(bits: number): Admin {

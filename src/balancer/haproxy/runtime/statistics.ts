@@ -110,9 +110,28 @@ function countersOf(row: StatRow) {
 /** The counters of a server in `show stat`. They restart at 0 with each reload, but not if a slot gets another address. */
 export type ServerCounters = Readonly<ReturnType<typeof serverCountersOf>>
 
-/** Reads the counters from the answer to `SHOW_STATISTICS`. */
-export function parseServers(csv: string): ServerCounters[] {
-  return statRows(csv).map(serverCountersOf)
+/** A server in maintenance without a session. The groups are its backend, its name and its number of requests. */
+const RESTING_SERVER = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAINT.*/gm
+
+/**
+ * Reads the counters from the answer to `SHOW_STATISTICS`.
+ * @param before the last counters, by `backend/server`. A server that has rested in maintenance since then is
+ *   left out. Most lines are such free slots, and reading them took a third of the time of a balancer with 30 sites
+ */
+export function parseServers(
+  csv: string,
+  before?: ReadonlyMap<string, ServerCounters>,
+): ServerCounters[] {
+  const changed = csv.replace(
+    RESTING_SERVER,
+    (line, backend: string, server: string, requests: string) => {
+      const last = before?.get(`${backend}/${server}`)
+      const hasRested =
+        last?.open === 0 && last.requests === Number(requests) && last.status.startsWith('MAINT')
+      return hasRested && !last.isBackup ? '' : line
+    },
+  )
+  return statRows(changed).map(serverCountersOf)
 }
 
 function serverCountersOf(row: StatRow) {

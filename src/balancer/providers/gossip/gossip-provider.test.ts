@@ -1,6 +1,13 @@
+import { expect, test } from 'vitest'
 import { until } from '../../../../lab/harness/wait.ts'
 import { providerConformance } from '../../../../test/support/provider-conformance.ts'
-import { formatAddress, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
+import {
+  formatAddress,
+  Scope,
+  silentLog,
+  systemClock,
+  systemRandom,
+} from '../../../base/tools/index.ts'
 import { type Serf, startSerf } from '../../../gossip/serf/index.ts'
 import { GossipProvider } from './gossip-provider.ts'
 
@@ -48,4 +55,29 @@ providerConformance('gossip', async scope => {
       for (const [name, member] of members) await join(name, member.tags(), member.local().port)
     },
   }
+})
+
+test('members that are invented at many addresses take no room from a later host that answers', async () => {
+  await using scope = new Scope()
+  const memberAt = (ip: string, name: string, ports: string) => ({
+    name,
+    ip,
+    port: 7946,
+    status: 'alive',
+    tags: { 'pool.web': ports },
+  })
+  const invented = Array.from({ length: 100 }, (_, n) => memberAt(`10.0.1.${n}`, `x${n}`, '1-512'))
+  const members = [memberAt('10.0.0.1', 'lb', ''), ...invented, memberAt('10.0.0.2', 'web-2', '3000')]
+  const onChange = () => () => undefined
+  const serf = { members: () => members, local: () => members[0], onChange, onEvent: onChange }
+  const memberlist = {
+    keyring: {},
+    ping: async (name: string) => (name === 'web-2' ? 'answered' : 'silent'),
+  }
+  const provider = new GossipProvider(
+    { ...deps, serf, memberlist, completeDeploys: { numberOf: () => 0, onChange } } as never,
+    scope,
+  )
+  expect(provider.list().servers).toHaveLength(1_024)
+  await until(() => provider.list().servers.some(({ name }) => name === 'web-2'))
 })
