@@ -153,7 +153,7 @@ export class HostileMember implements AsyncDisposable {
   /** Sends a push/pull with invented members. */
   async #pushList(): Promise<void> {
     const { random } = this.#config
-    const nodes = Array.from({ length: chosen([1, 20, 1_000, 4_096, 20_000], random) }, () => {
+    const nodes = Array.from({ length: chosen([1, 20, 1_000, 2_048, 10_000], random) }, () => {
       const { node: name, ...fields } = this.#alive()
       return { ...fields, name, state: chosen([0, 0, 1, 2, 3], random) }
     })

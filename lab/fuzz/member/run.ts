@@ -165,6 +165,12 @@ async function recover(
   if (members.length !== NAMES.length) throw new Error(`${members.length} members remain`)
   await tier.ask(lb, 'drain', 'web-2')
   await tier.ask(lb, 'drain', '--undo', 'web-2')
+  // A deploy fails if its first new replica is one too many. So the replicas that the thief has asked for must be gone.
+  await eventually(
+    async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
+    ({ servers, scale }) =>
+      servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
+  )
   await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
   say('after the guide for a theft: doctor passes on each host, and a drain and a deploy work')
 }

@@ -1,7 +1,7 @@
 import { componentLog } from '../../base/tools/index.ts'
 import { localReplicasIn } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
-import { allowedIn, appliesTo, type WantedServer } from '../../balancer/pool/index.ts'
+import { allowedIn, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
 import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
@@ -23,7 +23,7 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
   if (balancer !== undefined) members.configure(balancer)
   const drains = new Drains(node)
   const drainOf = (server: WantedServer) => {
-    const found = drains.all().filter(drain => appliesTo(drain, server))
+    const found = drains.ofServer(server)
     if (found.some(({ forced }) => forced)) return 'forced'
     // A drained host stops each replica itself, when another host has replaced it.
     return found.some(drain => drain.server !== server.host || !isReplica(server))

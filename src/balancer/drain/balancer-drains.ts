@@ -11,6 +11,7 @@ import {
 } from '../../base/tools/index.ts'
 import {
   appliesTo,
+  drainedAmong,
   type DrainRecord,
   isServerName,
   memberOf,
@@ -155,7 +156,7 @@ export class BalancerDrains {
   /** Returns the reason for a server's drain, even if that drain is suspended. */
   reasonFor(server: NamedServer): Reason | undefined {
     const effectiveDrain = this.#effectiveDrainOf(server)
-    const record = effectiveDrain ?? this.active().find(drain => appliesTo(drain, server))
+    const record = effectiveDrain ?? this.#drains.ofServer(server)[0]
     if (record === undefined) return undefined
     const isSuspended = effectiveDrain === undefined
     if (isSuspended && this.#isReplacedFirst(record, server))
@@ -170,11 +171,9 @@ export class BalancerDrains {
   /** Returns the drain that takes this server out of traffic. Suspended drains do not count. */
   #effectiveDrainOf(server: NamedServer): DrainRecord | undefined {
     const isSuspended = this.#poolsWithSuspendedDrains.has(server.pool)
-    return this.active().find(
-      drain =>
-        appliesTo(drain, server) &&
-        (drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server))),
-    )
+    return this.#drains
+      .ofServer(server)
+      .find(drain => drain.forced || !(isSuspended || this.#isReplacedFirst(drain, server)))
   }
 
   /**
@@ -402,13 +401,12 @@ export class BalancerDrains {
   }
 
   #shouldSuspendDrains(pool: string, servers: readonly NamedServerStatus[]): boolean {
+    const serversOf = drainedAmong(servers)
     const drains = this.active().filter(drain =>
-      servers.some(
-        server => appliesTo(drain, server) && (drain.forced || !this.#isReplacedFirst(drain, server)),
-      ),
+      serversOf(drain).some(server => drain.forced || !this.#isReplacedFirst(drain, server)),
     )
-    const isDrained = (server: NamedServerStatus) => drains.some(drain => appliesTo(drain, server))
-    const hasUndrainedServer = servers.some(server => server.state === 'ready' && !isDrained(server))
+    const drained = new Set(drains.flatMap(serversOf))
+    const hasUndrainedServer = servers.some(server => server.state === 'ready' && !drained.has(server))
     const isForced = drains.some(({ forced }) => forced)
     const needsServer = this.#balancer.minServers(pool) > 0
     return drains.length > 0 && !hasUndrainedServer && !isForced && needsServer
@@ -422,7 +420,8 @@ export class BalancerDrains {
   }
 
   #refresh(): void {
-    void this.#expiry.check(target => this.#poolServers().some(server => appliesTo(target, server)))
+    const serversOf = drainedAmong(this.active().length === 0 ? [] : this.#poolServers())
+    void this.#expiry.check(target => serversOf(target).length > 0)
     if (this.#updateSuspendedDrains()) this.#balancer.updateServers()
   }
 }

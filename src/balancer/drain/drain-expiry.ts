@@ -32,8 +32,8 @@ export class DrainExpiry {
   async check(hasServer: (target: DrainTarget) => boolean): Promise<void> {
     const { clock, serf } = this.#deps
     const nowMs = clock.nowMs()
-    const isMember = ({ server }: DrainTarget) => serf.members().some(({ name }) => name === server)
-    const gone = this.#drains.all().filter(drain => !isMember(drain) && !hasServer(drain))
+    const members = new Set(serf.members().map(({ name }) => name))
+    const gone = this.#drains.all().filter(drain => !members.has(drain.server) && !hasServer(drain))
     const sinceMs = (drain: DrainTarget) => this.#goneSinceMs.get(nameOf(drain)) ?? nowMs
     const due = gone.filter(drain => nowMs - sinceMs(drain) > GONE_MS)
     this.#goneSinceMs = new Map(

@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { formatAddress } from '../../base/tools/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
-import { type DrainRecord, isServerName } from '../pool/index.ts'
+import { type DrainRecord, isServerName, type NamedServer, recordNamesOf } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
@@ -51,6 +51,14 @@ export class Drains {
 
   find({ server, pool }: DrainTarget): DrainRecord | undefined {
     return recordOf({ server, pool }, this.#table.get(nameOf({ server, pool }))?.value)
+  }
+
+  /** Returns the drains that apply to a server. */
+  ofServer(server: NamedServer): DrainRecord[] {
+    const names = recordNamesOf(server).filter(isServerName).sort()
+    return names.flatMap(name =>
+      [undefined, server.pool].flatMap(pool => this.find({ server: name, pool }) ?? []),
+    )
   }
 
   writerOf(target: DrainTarget): string | undefined {
@@ -117,5 +125,5 @@ function recordOf(
   target: DrainTarget | undefined,
   drain: StoredDrain | undefined,
 ): DrainRecord | undefined {
-  return target && drain && { ...target, ...drain }
+  return target && drain && { server: target.server, pool: target.pool, ...drain }
 }

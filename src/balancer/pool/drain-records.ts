@@ -1,5 +1,6 @@
 /** An operator's drain, and the servers that it applies to. `drain/drains.ts` stores the drains. */
-import { isRecordName, type NamedServer } from './names.ts'
+import { groupBy } from '../../base/tools/index.ts'
+import { isRecordName, type NamedServer, recordNamesOf } from './names.ts'
 
 /** Says that an operator has drained a server. */
 export interface DrainRecord {
@@ -27,4 +28,14 @@ export function isServerName(text: unknown): text is string {
 export function appliesTo(drain: Pick<DrainRecord, 'server' | 'pool'>, server: NamedServer): boolean {
   const isInPool = drain.pool === undefined || drain.pool === server.pool
   return isInPool && isRecordName(drain.server, server)
+}
+
+/** Returns a function that finds the servers to which a drain applies. With many drains, `appliesTo` would be too slow. */
+export function drainedAmong<T extends NamedServer>(
+  servers: readonly T[],
+): (drain: Pick<DrainRecord, 'server' | 'pool'>) => T[] {
+  const pairs = servers.flatMap(server => recordNamesOf(server).map(name => ({ name, server })))
+  const byName = groupBy(pairs, ({ name }) => name)
+  return drain =>
+    (byName.get(drain.server) ?? []).flatMap(({ server }) => (appliesTo(drain, server) ? [server] : []))
 }

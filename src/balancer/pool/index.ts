@@ -2,7 +2,7 @@
  * Decides which servers should get traffic, and why. The decisions depend on the servers that
  * providers give, on their state in HAProxy and on the time. This module does no I/O.
  */
-export { appliesTo, type DrainRecord, isServerName } from './drain-records.ts'
+export { appliesTo, drainedAmong, type DrainRecord, isServerName } from './drain-records.ts'
 export {
   type DetectionChange,
   detectionChanges,
@@ -10,7 +10,14 @@ export {
   type Detection,
 } from './outlier-detection.ts'
 export { failsMoreOften, isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
-export { matchesName, memberOf, type NamedServer, resolveServer, toNamedServer } from './names.ts'
+export {
+  matchesName,
+  memberOf,
+  type NamedServer,
+  recordNamesOf,
+  resolveServer,
+  toNamedServer,
+} from './names.ts'
 export type { TargetState } from './server.ts'
 export type { Reason } from './reason.ts'
 export { type Decided, type MemberStates, type PoolLists, ServerTable } from './server-table.ts'

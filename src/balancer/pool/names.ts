@@ -19,7 +19,12 @@ export function toNamedServer(pool: string, name: string, address: string): Name
  * same answer.
  */
 export function isRecordName(name: string, server: NamedServer): boolean {
-  return [server.name, memberOf(server), formatAddress(server)].includes(name)
+  return recordNamesOf(server).includes(name)
+}
+
+/** Returns the names by which a drain record can refer to a server. */
+export function recordNamesOf(server: NamedServer): string[] {
+  return [...new Set([server.name, memberOf(server), formatAddress(server)])]
 }
 
 /**

@@ -3,7 +3,6 @@ import { isDeepStrictEqual } from 'node:util'
 import {
   backoffMs,
   type Clock,
-  crowdPauseMs,
   formatAddress,
   groupBy,
   JobQueue,
@@ -418,6 +417,8 @@ const PROBES_MAX = 256
 const PAUSE_MS = 1_000
 /** The pause after the first failed probe. It doubles with each further failure. */
 const RETRY_MS_MIN = 50
+/** The mean time between two retries, of all servers together, is at least this long. A member can invent servers. */
+const RETRY_SPACING_MS = 5
 
 interface ProbedServer {
   /** The server passes if all these probes pass. */
@@ -442,6 +443,8 @@ class Prober {
   readonly #owner: ProbeOwner
   readonly #servers = new Map<string, ProbedServer>()
   readonly #queue = new JobQueue(PROBES_MAX)
+  /** The number of servers that wait after a failed probe. */
+  #failingCount = 0
 
   constructor(deps: DecisionDeps, owner: ProbeOwner) {
     this.#deps = deps
@@ -484,8 +487,9 @@ class Prober {
       if (result !== undefined) this.#owner.onResult(key, result)
       failures = isGood ? 0 : failures + 1
       const retryMs = backoffMs({ minMs: RETRY_MS_MIN, maxMs: PAUSE_MS }, failures - 1)
-      const pauseMs = (isGood ? PAUSE_MS : retryMs) + crowdPauseMs(this.#servers.size)
+      const pauseMs = isGood ? PAUSE_MS : Math.max(retryMs, ++this.#failingCount * RETRY_SPACING_MS)
       await sleep(clock, pauseMs, signal).catch(() => undefined) // aborted
+      if (!isGood) this.#failingCount--
     }
   }
 }

@@ -231,9 +231,7 @@ export function workerOf(info: string): { readonly pid: number; readonly ageMs: 
 export function servingIn(csv: string): string[] {
   const isServing = (row: (column: string) => string) =>
     /^(UP|no check)/.test(row('status')) && row('bck') === '0' && row('weight') !== '0'
-  return statRows(csv)
-    .filter(isServing)
-    .map(row => row('addr'))
+  return statRows(csv, row => (isServing(row) ? [row('addr')] : [])).flat()
 }
 
 function isIpAndPort(text: string): boolean {

@@ -34,22 +34,23 @@ export type ServerStatistics = Readonly<ReturnType<typeof statisticsOf>>
 /** A row of `show stat`: returns the text in a column. Empty if there is no such column. */
 type StatRow = (column: string) => string
 
-/** Reads `show stat` by column names, because newer versions have more columns. */
-export function statRows(csv: string): StatRow[] {
+/**
+ * Reads `show stat` by column names, because newer versions have more columns. `read` gets one row after the
+ * other, so the hundred cells of each row are not all in memory at once.
+ */
+export function statRows<T>(csv: string, read: (row: StatRow) => T): T[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
   const names = cellsOf(head.replace(/^# /, ''))
   const columns = new Map(names.map((name, index) => [name, index]))
   const used = columns.get('-') // half of each row follows this column: the counters of HTTP/2 and TLS
   return rows.map(row => {
     const cells = cellsOf(row, used)
-    return column => cells[columns.get(column) ?? -1] ?? ''
+    return read(column => cells[columns.get(column) ?? -1] ?? '')
   })
 }
 
 export function parseStatistics(csv: string): ServerStatistics[] {
-  return statRows(csv)
-    .filter(row => row('type') === '2') // a server, not a frontend or backend
-    .map(statisticsOf)
+  return statRows(csv, row => (row('type') === '2' ? [statisticsOf(row)] : [])).flat() // 2: a server
 }
 
 /** Reads the answer to `show stat`. The keys are `backend/server`. */
@@ -65,7 +66,7 @@ export const SHOW_BACKENDS = 'show stat -1 2 -1'
 
 /** Reads the counters from the answer to `show stat`. */
 export function parseBackends(csv: string): BackendCounters[] {
-  return statRows(csv).map(countersOf)
+  return statRows(csv, countersOf)
 }
 
 function countersOf(row: StatRow) {
@@ -131,7 +132,7 @@ export function parseServers(
       return hasRested && !last.isBackup ? '' : line
     },
   )
-  return statRows(changed).map(serverCountersOf)
+  return statRows(changed, serverCountersOf)
 }
 
 function serverCountersOf(row: StatRow) {

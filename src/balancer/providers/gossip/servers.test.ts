@@ -51,7 +51,7 @@ test('invented members at one address get a limited number of servers, and take 
     ({ name, ip, tags: { 'pool.web': ports }, status: 'alive' }) as unknown as SerfMember
   const invented = Array.from({ length: 100 }, (_, n) => memberAt('10.0.0.6', `x${n}`, '1-512'))
   const servers = view.serversOf([...invented, memberAt('10.0.0.1', 'web-1', '3000')], () => 0)
-  expect(servers).toHaveLength(1_025)
+  expect(servers).toHaveLength(513)
   expect(servers.at(-1)?.name).toBe('web-1')
 })
 

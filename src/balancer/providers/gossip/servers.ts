@@ -20,7 +20,7 @@ const WITHDRAWN_PER_MEMBER_MAX = 64
  * When the earlier members have this many servers, at one IP address or in all, a member's tags are not
  * read. A member can invent others, and each of them can announce hundreds of ports.
  */
-const SERVERS_MAX = { atOneIp: 1_024, inAll: 20_000 }
+const SERVERS_MAX = { atOneIp: 512, inAll: 20_000 }
 /** Maximum number of invalid tags that are logged. */
 const LOGGED_MAX = 1024
 

@@ -17,10 +17,11 @@ import {
 import { type OpenOptions, PacketRefusedError, type SealOptions } from './packet.ts'
 
 /**
- * The limit for a message, also after decompression. A push/pull of the largest ring with the most events
+ * The limits for a message on the wire, and after decompression. A push/pull of the largest ring with the most events
  * fits. Go's memberlist takes 20 MiB, and that much would keep an agent busy for seconds.
  */
-const MESSAGE_BYTES_MAX = 8 << 20
+const MESSAGE_BYTES_MAX = 4 << 20
+const DECOMPRESSED_BYTES_MAX = 8 << 20
 
 /**
  * Thrown if a message over TCP is refused. If the peer has opened the connection, the reason is sent to
@@ -137,7 +138,12 @@ export class StreamReader {
     if (length > MESSAGE_BYTES_MAX)
       throw new CodecError(`stream is larger than limit (${MESSAGE_BYTES_MAX})`)
     if (length > this.#buffer.length) {
-      const larger = new Uint8Array(Math.min(MESSAGE_BYTES_MAX, Math.max(BUFFER_BYTES_MIN, 2 * length)))
+      // If the message's length is known, large steps lead to it. Each step leaves a copy in memory.
+      const wanted =
+        this.#lengthNeeded >= length ? Math.min(this.#lengthNeeded, 16 * length) : 2 * length
+      const larger = new Uint8Array(
+        Math.min(MESSAGE_BYTES_MAX, Math.max(BUFFER_BYTES_MIN, 2 * this.#length, wanted)),
+      )
       larger.set(this.#buffer.subarray(0, this.#length))
       this.#buffer = larger
     }
@@ -155,7 +161,7 @@ export class StreamReader {
 /** @throws NeedMoreError if bytes are missing; StreamRefusedError if the message is invalid */
 function decompressMessage(message: Uint8Array): Uint8Array {
   return refuseInvalid(() => {
-    const plain = decompress(message, MESSAGE_BYTES_MAX)
+    const plain = decompress(message, DECOMPRESSED_BYTES_MAX)
     if (plain.length === 0) throw new CodecError('decompressed message is empty')
     return plain
   })

@@ -18,6 +18,8 @@ interface TableTiming {
 }
 
 const INTENT_TIMEOUT_MS = 5 * 60_000
+/** So many members that have failed or left are kept also in a full table. */
+const GONE_MEMBERS_MIN = 250
 
 export interface IntentOutcome {
   readonly effects: SerfEffect[]
@@ -108,7 +110,7 @@ export class MemberTable {
     return { effects, isAccepted: true }
   }
 
-  /** Removes old intents, and members that failed or left long ago or before `MEMBERS_MAX` others. */
+  /** Removes old intents, and members that failed or left long ago, or for which there is no room. */
   reap(nowMs: number): SerfEffect[] {
     this.#intents.expire(nowMs - INTENT_TIMEOUT_MS)
     const effects: SerfEffect[] = []
@@ -116,7 +118,8 @@ export class MemberTable {
     const newestFirst = this.all()
       .filter(isGone)
       .sort((a, b) => b.goneAtMs - a.goneAtMs)
-    effects.push(...newestFirst.slice(MEMBERS_MAX).map(member => this.#remove(member)))
+    const room = Math.max(GONE_MEMBERS_MIN, MEMBERS_MAX - (this.size - newestFirst.length))
+    effects.push(...newestFirst.slice(room).map(member => this.#remove(member)))
     for (const member of this.#members.values()) {
       const { status, goneAtMs } = member
       const timeoutMs = status === 'left' ? tombstoneTimeoutMs : reconnectTimeoutMs

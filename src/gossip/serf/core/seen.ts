@@ -12,7 +12,7 @@ export const USER_EVENT_BYTES_MAX = 9216
  */
 const PER_TIME_MAX = 256
 /** Maximum size of all remembered events, because each push/pull contains them. */
-const EVENTS_BYTES_MAX = 4 * 1024 * 1024
+const EVENTS_BYTES_MAX = 2 * 1024 * 1024
 /** The most events that are remembered. To keep this limit, a small event counts as a larger one. */
 export const EVENTS_MAX = 2_048
 

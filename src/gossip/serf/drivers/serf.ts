@@ -473,9 +473,10 @@ export class Serf implements GossipBackend {
   #reportChange(): void {
     const startMs = this.#nowMs()
     if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
+    // The pause begins now, because a listener can change this node's tags.
+    this.#changePauseEndMs = startMs + crowdPauseMs(this.#memberlist?.aliveCount() ?? 0)
     this.#changes.notify()
-    const tookMs = this.#nowMs() - startMs
-    this.#changePauseEndMs = startMs + 2 * tookMs + crowdPauseMs(this.#memberlist?.aliveCount() ?? 0)
+    this.#changePauseEndMs += 2 * (this.#nowMs() - startMs)
   }
 
   async #pingRival(rival: Address): Promise<void> {

@@ -143,10 +143,11 @@ export function poolsOf({ server, service, member, labeled }: Case): string[] {
   return [...poolsOfEndpoints, ...poolsIn(member?.tags ?? {})]
 }
 
-/** True if a record or a drain with this name is about the case's server or member. */
-function isAbout(name: unknown, { server, member }: Pick<Case, 'server' | 'member'>): boolean {
-  const names = [server?.name, server?.address, server && memberNameOf(server), member?.name]
-  return name !== undefined && names.includes(name as string)
+/** Returns the names by which a record or a drain can refer to the case's server or member. */
+function namesOf({ server, member }: Pick<Case, 'server' | 'member'>): unknown[] {
+  return [server?.name, server?.address, server && memberNameOf(server), member?.name].filter(
+    name => name !== undefined,
+  )
 }
 
 /** Returns the pool from which the server was removed last, the time, and the code of the reason. */
@@ -202,7 +203,7 @@ export function isUnknownContainer({ facts: { pools, balancer }, labeled }: Case
 /** Returns the server's last command, if it was a drain that was refused recently. */
 export function refusedDrain(about: Case) {
   const commands = about.facts.records.filter(record => record.kind === 'command')
-  const command = commands.findLast(({ server }) => isAbout(server, about))
+  const command = commands.findLast(({ server }) => namesOf(about).includes(server))
   const isRefused = command?.why?.code === 'below-minimum'
   return command !== undefined && isRefused && isRecent(about, command.at) ? command : undefined
 }
@@ -306,10 +307,11 @@ function findDrain(
   server?: ServerFacts,
   member?: MemberFacts,
 ): DrainFacts | undefined {
+  const names = drains.length === 0 ? [] : namesOf({ server, member })
   return drains.find(
     drain =>
       !drain.takenBack &&
       (drain.pool === undefined || drain.pool === server?.pool) &&
-      isAbout(drain.server, { server, member }),
+      names.includes(drain.server),
   )
 }

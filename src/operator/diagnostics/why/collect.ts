@@ -10,7 +10,7 @@ import { addressUseOf } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLogQuery } from '../../../base/event-log/index.ts'
-import { appliesTo, memberOf, SERVER_NAME, toNamedServer } from '../../../balancer/pool/index.ts'
+import { drainedAmong, memberOf, SERVER_NAME, toNamedServer } from '../../../balancer/pool/index.ts'
 import { findReplicas } from '../../../replicas/autoscaler/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
@@ -212,10 +212,16 @@ function factsFrom(node: string, { services, pools, servers }: HostFacts): Agent
  * requests.
  */
 function localDrains({ balancer, addresses }: Sources, { servers }: AgentFacts): DrainFacts[] {
-  return (balancer?.drains.active() ?? []).map(record => {
-    const drained = servers.filter(({ pool, name, address }) =>
-      appliesTo(record, toNamedServer(pool, name, address)),
-    )
+  const records = balancer?.drains.active() ?? []
+  if (records.length === 0) return []
+  const serversOf = drainedAmong(
+    servers.map(({ pool, name, address, traffic }) => ({
+      traffic,
+      ...toNamedServer(pool, name, address),
+    })),
+  )
+  return records.map(record => {
+    const drained = serversOf(record)
     return {
       server: record.server,
       pool: record.pool,
