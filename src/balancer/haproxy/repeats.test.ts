@@ -5,7 +5,9 @@ import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http'
 import { createServer } from 'node:https'
+import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort, get, web } from '../../../test/support/drivers/haproxy-rig.ts'
 import {
@@ -108,6 +110,28 @@ test.each([false, true])(
     expect(runs).toBe(40)
   },
 )
+
+test('a POST to a hung server ends with an error, also if its client stalls in the body', async () => {
+  const server = await web('127.0.21.2', freshPort(), () => undefined)
+  server.http.on('connection', socket => socket.removeAllListeners('end')) // it does not even close
+  const site = await siteWith([server.server], {
+    pools: { web: { outliers: false } },
+    extra: { defaults: ['timeout client 1s'], pools: { web: ['http-request set-timeout server 3s'] } },
+  })
+  const answerTo = (length: number, sent: number, cookieBytes = 1) => {
+    const socket = connect(site.port, new URL(site.http).hostname)
+    const headers = `host: a\r\nconnection: close\r\ncookie: ${'c'.repeat(cookieBytes)}\r\ncontent-length: ${length}`
+    socket.write(`POST / HTTP/1.1\r\n${headers}\r\n\r\n${'x'.repeat(sent)}`)
+    return text(socket)
+  }
+  const [whole, ...stalled] = await Promise.all([
+    answerTo(5, 5),
+    answerTo(99_999, 1),
+    answerTo(14_000, 12_000, 7_000),
+  ])
+  expect(whole).toMatch(/^HTTP.1.1 504/)
+  for (const answer of stalled) expect(answer).toMatch(/^HTTP.1.1 (40[08]|504)/)
+})
 
 test.each([1, 4])(
   'with %i servers, a GET that ends them runs twice, and the same GET again runs once',

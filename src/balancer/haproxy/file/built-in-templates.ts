@@ -293,6 +293,11 @@ const REQUEST_RULES = `
     http-error status 503 content-type "text/html; charset=utf-8" file {{settings.error_page}} hdr Retry-After 1 hdr Cache-Control no-store
 {{/if}}`
 
+/** The rules that mark a request whose body is in HAProxy's buffer. `watchLines` needs no Lua for it. */
+const MARK_WHOLE = `
+    http-request set-var(txn.muster_read) req.body_len
+    http-request set-var(txn.muster_whole) int(1) unless muster.upload || { req.hdr_val(content-length),sub(txn.muster_read) gt 0 }`
+
 /**
  * A condition that is true while the request queue is the only server that is up. `nbsrv` is tested
  * first, because `be_conn_free` walks through all servers that have a `maxconn`.
@@ -418,7 +423,7 @@ backend {{name}}${BACKEND}${REPEATABLE}${STICK_TABLE}${CHECKS}${keepalive(2)}${R
     server {{server}} {{address}} id {{id}} tcp-ut 3s${options}
 {{/each}}${QUEUE_SERVER}
 
-backend {{name}}.unsafe${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${WAIT_RULES}${EXTRA_LINES}
+backend {{name}}.unsafe${BACKEND}${UNSAFE}${keepalive(3)}${REQUEST_RULES}${MARK_WHOLE}${WAIT_RULES}${EXTRA_LINES}
 {{#each ${list}}}
     server {{server}} {{address}} id {{id}}{{../serverOptions}} track {{../name}}/{{server}} weight {{weight}}
 {{/each}}${QUEUE_SERVER}

@@ -13,6 +13,12 @@ export function luaLines(config: BalancerConfig): string[] {
 }
 
 /**
+ * A condition that is true if HAProxy had the whole request before it connected. Only Lua can watch other
+ * requests: if their client stalls while a rule waits, version 2.6 treats them as tunnels.
+ */
+const IS_WHOLE = '{ var(txn.muster_whole) -m found }'
+
+/**
  * Returns the lines that stop a request after `repeatsMax` repeats. HAProxy's `retries` cannot do this,
  * because it also counts failed connections. So these lines use `tcp-response` rules, which run only for
  * attempts that have reached a server.
@@ -26,9 +32,9 @@ export function watchLines(repeatsMax: number): string[] {
   if (repeatsMax === 0)
     return [
       ...forEachAttempt,
-      'tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms)',
+      `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
       // This rule waits for the answer. So Lua runs only if none comes, or a 425.
-      'tcp-response content accept if { status 100:424 426:999 }',
+      `tcp-response content accept if ${IS_WHOLE} { status 100:424 426:999 }`,
       watch,
     ]
   return [
@@ -86,7 +92,7 @@ export function isLuaNoise(line: string): boolean {
 
 /**
  * Muster's Lua script for HAProxy. Its two actions and one converter do what HAProxy's own rules cannot do
- * (docs/decisions/0022). A request that is answered at its first attempt runs none of them, so
+ * (docs/decisions/0022). A small request that is answered at its first attempt runs none of them, so
  * HAProxy's threads do not wait for Lua's one lock.
  */
 export const LUA_SCRIPT = `-- Written by Muster. Changes made here are lost.
