@@ -95,7 +95,7 @@ export class ColumnTable implements SwimTable {
     isReapable: (member: SwimEntry) => boolean,
   ): SwimEntry | undefined {
     for (let tries = 0; tries < this.#size + 1; tries++) {
-      if (this.#cursor >= this.#size) this.#wrap(isReapable)
+      if (this.#cursor >= this.#size) this.startRound(isReapable)
       else {
         const candidate = this.#at(this.#cursor++)
         if (isWanted(candidate)) return candidate
@@ -145,7 +145,7 @@ export class ColumnTable implements SwimTable {
     this.#probeList[place] = number
   }
 
-  #wrap(isReapable: (member: SwimEntry) => boolean): void {
+  startRound(isReapable: (member: SwimEntry) => boolean): void {
     const list = this.#probeList
     let kept = 0
     for (let place = 0; place < this.#size; place++) {

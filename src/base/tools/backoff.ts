@@ -13,13 +13,14 @@ export function backoffMs({ minMs, maxMs }: Backoff, earlierPauses: number): num
 }
 
 /** Muster is made for 200 servers and their balancers. More members are a crowd, which a member may have invented. */
-const CROWD = { membersMin: 250, pauseMsEach: 2 }
+const CROWD = { membersMin: 250, pauseMsEach: 6 }
 
 /**
  * Returns the extra pause between two rounds of work that grows with the number of members. So a crowd
  * makes an agent slower to react, but leaves it time to answer.
- * @returns 0 for up to 250 members, and 1,500 for 1,000
+ * @returns 0 for up to 250 alive members, and 1,500 for 500
  */
-export function crowdPauseMs(memberCount: number): number {
-  return Math.max(0, memberCount - CROWD.membersMin) * CROWD.pauseMsEach
+export function crowdPauseMs(members: readonly { readonly status: string }[]): number {
+  const aliveCount = members.filter(({ status }) => status === 'alive' || status === 'leaving').length
+  return Math.max(0, aliveCount - CROWD.membersMin) * CROWD.pauseMsEach
 }

@@ -14,7 +14,7 @@ import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
 
-/** A member can invent others, but it can answer for them only at its own IP address. */
+/** A member can invent others, but it can answer for them only at its own IP address, and only with the ring key. */
 const ASKED_AT_ONE_IP_MAX = 32
 
 interface PeersDeps {
@@ -66,12 +66,12 @@ export async function startPeers(
 ): Promise<Peers> {
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
   const portFor = (gossipPort: number) => api.peer_port || gossipPort + 1
-  const addressOf = (node: string) => {
+  const addressOf = (node: string, key: 'ring' | 'balancer') => {
     const members = serf.members()
     const member = members.find(({ name }) => name === node)
     if (member === undefined) throw new NotFoundError(`${node} is not a member of the ring`)
     const atItsIp = members.filter(({ ip, status }) => ip === member.ip && status === 'alive')
-    if (atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
+    if (key === 'ring' && atItsIp.indexOf(member) >= ASKED_AT_ONE_IP_MAX)
       throw new PeerUnreachableError(
         `the agent of ${node} is not asked, because ${member.ip} has more than ${ASKED_AT_ONE_IP_MAX} members`,
       )
@@ -82,7 +82,7 @@ export async function startPeers(
       ? {
           open: async (to, signal) => {
             const query = new URLSearchParams({ from: serf.local().name, to }).toString()
-            return await openPeerStream(addressOf(to), balancerKey, `/?${query}`, signal)
+            return await openPeerStream(addressOf(to, 'balancer'), balancerKey, `/?${query}`, signal)
           },
           accept: undefined,
         }

@@ -95,8 +95,8 @@ interface RequestDeps {
   /** The name of this node. */
   readonly node: string
   readonly backend: () => ApiBackend | undefined
-  /** @throws NotFoundError */
-  readonly addressOf: (node: string) => Address
+  /** @throws NotFoundError, PeerUnreachableError */
+  readonly addressOf: (node: string, key: 'ring' | 'balancer') => Address
   /** One client for each key that this agent has. */
   readonly clients: Readonly<Record<'ring' | 'balancer', PeerClient | undefined>>
   /** The reason why a client is undefined. */
@@ -171,7 +171,7 @@ async function askOther<E extends PeerEndpoint>(
   options: AskOptions,
 ): Promise<unknown> {
   const route: ApiRoute = ROUTES[endpoint]
-  const address = addressOf(node)
+  const address = addressOf(node, keyFor(route))
   const client = clients[keyFor(route)]
   if (client === undefined) throw new KeyNeededError(missing)
   const answer = await client.send(node, address, toRawRequest(endpoint, request), options)

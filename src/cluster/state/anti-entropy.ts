@@ -1,5 +1,12 @@
 /** Decides when this node announces the digest of its map, and with whom it syncs. */
-import { backoffMs, type Clock, type Random, shuffle, TickTimer } from '../../base/tools/index.ts'
+import {
+  backoffMs,
+  type Clock,
+  crowdPauseMs,
+  type Random,
+  shuffle,
+  TickTimer,
+} from '../../base/tools/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
@@ -49,6 +56,7 @@ export class AntiEntropy {
   /** The running syncs. Maps the name of the other member to the digest that it has announced. */
   readonly #syncing = new Map<string, string>()
   readonly #pauses = new Map<string, { readonly count: number; readonly untilMs: number }>()
+  #nextSyncMs = Number.NEGATIVE_INFINITY
   #isStopped = false
 
   constructor(deps: AntiEntropyDeps) {
@@ -78,9 +86,11 @@ export class AntiEntropy {
     const nowMs = this.#deps.clock.nowMs()
     const announcers = this.#announcers()
     this.#updateTag(announcers, nowMs)
-    this.#startSyncs(announcers, nowMs)
+    if (nowMs >= this.#nextSyncMs) this.#startSyncs(announcers, nowMs)
     const pauseEnds = [...this.#pauses.values()].map(({ untilMs }) => untilMs)
-    const dueTimes = [this.#tagDueMs ?? nowMs, ...pauseEnds].filter(dueMs => dueMs > nowMs)
+    const dueTimes = [this.#tagDueMs ?? nowMs, this.#nextSyncMs, ...pauseEnds].filter(
+      dueMs => dueMs > nowMs,
+    )
     if (dueTimes.length > 0) this.#timer.schedule(Math.min(...dueTimes))
   }
 
@@ -133,6 +143,7 @@ export class AntiEntropy {
     this.#syncing.set(name, digest)
     await this.#deps.sync(name)
     this.#syncing.delete(name)
+    this.#nextSyncMs = clock.nowMs() + crowdPauseMs(this.#deps.serf.members())
     // The pause after a success keeps a member with endless news from using up this agent's time.
     const count = this.#deps.digest() === before ? (this.#pauses.get(name)?.count ?? 0) + 1 : 0
     this.#pauses.set(name, { count, untilMs: clock.nowMs() + backoffMs(BACKOFF, count) })

@@ -76,10 +76,10 @@ export abstract class MemberInfoGetters {
 }
 
 /**
- * A node that knows this many members ignores new ones. That is five times the size that Muster is made
+ * A node that knows this many members ignores new ones. That is more than twice the size that Muster is made
  * for. The limit is needed, because a member can invent others.
  */
-export const MEMBERS_MAX = 1_000
+export const MEMBERS_MAX = 500
 /** The maximum size of a member's metadata (MetaMaxSize in Go's memberlist). */
 export const META_BYTES_MAX = 512
 /** The maximum length of a member's name, to limit memory. A DNS name has at most 253 characters. */

@@ -59,6 +59,7 @@ export class Membership {
   readonly #context: SwimContext
   readonly local: SwimEntry
   isLeaving = false
+  #nextReapMs = Number.NEGATIVE_INFINITY
 
   constructor(context: SwimContext, nowMs: number) {
     this.#context = context
@@ -192,9 +193,9 @@ export class Membership {
   }
 
   #applyAlive(alive: Alive, nowMs: number): void {
-    const { table, config } = this.#context
+    const { table } = this.#context
     const existing = table.get(alive.node)
-    if (existing === undefined && table.size >= config.membersMax) return
+    if (existing === undefined && !this.#makeRoom(alive.node, nowMs)) return
     const member = existing ?? table.add(this.#toInfo(alive), nowMs)
     const hasOtherAddress = this.#hasOtherAddress(member, alive)
     if (hasOtherAddress && !this.#mayChangeAddress(member)) return this.#reportConflict(member, alive)
@@ -202,6 +203,27 @@ export class Membership {
     this.#endSuspicion(member)
     if (this.isLocal(member)) this.#refuteWrongAlive(alive, nowMs)
     else this.#updateMember(member, alive, nowMs)
+  }
+
+  /** If the table is full, removes the dead members that get no gossip any more. @returns false if it is still full */
+  #makeRoom(name: string, nowMs: number): boolean {
+    const { table, config, log } = this.#context
+    const isFull = () => table.size >= config.membersMax
+    if (!isFull() || nowMs < this.#nextReapMs) return !isFull()
+    this.#nextReapMs = nowMs + config.probeIntervalMs
+    table.startRound(
+      member =>
+        !isUp(member) &&
+        !this.isLocal(member) &&
+        nowMs - member.stateChangedAtMs > config.gossipToTheDeadMs,
+    )
+    if (isFull())
+      log(
+        'warn',
+        { member: name, max: config.membersMax },
+        'ignoring new members, because the ring is full',
+      )
+    return !isFull()
   }
 
   #toInfo({ node: name, addr, port, meta, vsn }: Alive): MemberInfo {

@@ -25,6 +25,8 @@ export interface SwimTable {
     isTarget: (member: SwimEntry) => boolean,
     isReapable: (member: SwimEntry) => boolean,
   ): SwimEntry | undefined
+  /** Ends the round of probes early, and removes the members for which `isReapable` is true. */
+  startRound(isReapable: (member: SwimEntry) => boolean): void
   /**
    * Returns up to `count` random members for which `isWanted` is true. Can return fewer than
    * there are: as in Go's memberlist, it gives up after `3 * size` random draws.
@@ -73,7 +75,7 @@ export class PlainTable implements SwimTable {
     // `<=`, because the start of a new round also counts as a try.
     for (let tries = 0; tries <= this.#probeList.length; tries++) {
       const candidate = this.#probeList[this.#probeIndex++]
-      if (candidate === undefined) this.#startRound(isReapable)
+      if (candidate === undefined) this.startRound(isReapable)
       else if (isTarget(candidate)) return candidate
     }
     return undefined
@@ -94,7 +96,7 @@ export class PlainTable implements SwimTable {
     return chosen
   }
 
-  #startRound(isReapable: (member: SwimEntry) => boolean): void {
+  startRound(isReapable: (member: SwimEntry) => boolean): void {
     for (const member of this.#probeList) if (isReapable(member)) this.#byName.delete(member.name)
     const remaining = this.#probeList.filter(member => this.#byName.has(member.name))
     this.#probeList = shuffle(remaining, this.#random)

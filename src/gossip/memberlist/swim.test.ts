@@ -198,6 +198,14 @@ test('the number of members is limited: a flood of names is refused', () => {
   expect([...node.swim.members()].length).toBe(3)
 })
 
+test('in a full table, a member that has left makes room for a new one', () => {
+  const node = new TestNode(2, {}, { membersMax: 2 })
+  node.receive(dead('m2', 'm2', 1))
+  node.run(31_000)
+  node.receive(alive(3))
+  expect([...node.swim.members()].map(({ name }) => name)).toEqual(['us', 'm3'])
+})
+
 test('a node that others call suspect or dead refutes with a higher incarnation (6.5)', () => {
   const node = new TestNode(2)
   node.receive(suspect('us', 'm2', 100))

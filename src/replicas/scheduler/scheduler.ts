@@ -321,8 +321,7 @@ export class Scheduler {
     this.#save()
     this.#lastPassMs = this.#services.size === 0 ? undefined : clock.nowMs()
     const dueMs = Math.min(decision.nextAtMs ?? Number.POSITIVE_INFINITY, clock.nowMs() + PASS_MS)
-    const aliveCount = this.#peers.filter(({ status }) => status === 'alive').length
-    this.#timer.schedule(Math.max(dueMs, clock.nowMs() + crowdPauseMs(aliveCount)))
+    this.#timer.schedule(Math.max(dueMs, clock.nowMs() + crowdPauseMs(this.#peers)))
     this.#passes.notify()
   }
 

@@ -479,7 +479,10 @@ class Prober {
       const result = await this.#queue.run(async () => {
         if (signal.aborted || !this.#owner.isNeeded(key)) return undefined
         const results = await Promise.all(server.probes.map(target => probe(target, options)))
-        return results.find(({ problem }) => problem !== undefined) ?? results[0]
+        const failed = results.find(({ problem }) => problem !== undefined)
+        // A connection can fail at once. Without this pause, no other work would run until the queue is empty.
+        if (failed !== undefined) await sleep(clock, 0)
+        return failed ?? results[0]
       })
       if (signal.aborted) return
       server.problem = result?.problem

@@ -57,7 +57,7 @@ providerConformance('gossip', async scope => {
   }
 })
 
-test('members that are invented at many addresses take no room from a later host that answers', async () => {
+test('members that are invented at many addresses take no room from a later host that answers at one of them', async () => {
   await using scope = new Scope()
   const memberAt = (ip: string, name: string, ports: string) => ({
     name,
@@ -67,7 +67,7 @@ test('members that are invented at many addresses take no room from a later host
     tags: { 'pool.web': ports },
   })
   const invented = Array.from({ length: 100 }, (_, n) => memberAt(`10.0.1.${n}`, `x${n}`, '1-512'))
-  const members = [memberAt('10.0.0.1', 'lb', ''), ...invented, memberAt('10.0.0.2', 'web-2', '3000')]
+  const members = [memberAt('10.0.0.1', 'lb', ''), ...invented, memberAt('10.0.1.0', 'web-2', '3000')]
   const onChange = () => () => undefined
   const serf = { members: () => members, local: () => members[0], onChange, onEvent: onChange }
   const memberlist = {

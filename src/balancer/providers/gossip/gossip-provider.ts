@@ -100,19 +100,21 @@ export class GossipProvider implements Provider {
   }
 
   /**
-   * Returns the members whose tags are read. Members that have never answered may be invented, so they share
-   * a limit of servers. Beyond it, a member counts as unknown until it answers.
+   * Returns the members whose tags are read. Members that have never answered may be invented, so they come last,
+   * and share a limit of servers. Beyond it, a member counts as unknown until it answers.
    */
   #listedMembers(): SerfMember[] {
     const { serf } = this.#deps
     const self = serf.local().name
     let free = UNCONFIRMED_SERVERS_MAX
-    return serf.members().filter(({ name, tags }) => {
-      if (name === self || this.#pings?.isReal(name) !== false) return true
+    const isReal = (member: SerfMember) => member.name === self || this.#pings?.isReal(member) !== false
+    const unconfirmed = serf.members().filter(member => !isReal(member))
+    const fitting = unconfirmed.filter(({ tags }) => {
       const { ranges } = readPortRanges(tags, 'any')
       for (const { port, lastPort } of ranges) free -= lastPort - port + 1
       return free >= 0 || ranges.length === 0
     })
+    return [...serf.members().filter(isReal), ...fitting]
   }
 
   #addCauses(event: SerfEvent): void {

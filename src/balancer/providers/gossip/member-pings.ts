@@ -45,8 +45,6 @@ interface Pinged {
   readonly sinceMs: number
   /** The agent has answered since the member has joined or failed. */
   isConfirmed: boolean
-  /** The agent has answered at this address at any time, so it is not invented. Without a ring key, always true. */
-  isReal: boolean
   last: PingResult | undefined
   /** Ends the pings. */
   abort: AbortController
@@ -63,6 +61,8 @@ export class MemberPings {
   readonly #deps: PingsDeps
   readonly #changes: Listeners
   readonly #members = new Map<string, Pinged>()
+  /** The IP address at which each member has answered last. It stays after the member has left. */
+  #answeredAt = new Map<string, string | undefined>()
   /** The number of members that wait for their next ping. */
   #waitingCount = 0
   #isStopped = false
@@ -81,6 +81,7 @@ export class MemberPings {
 
   /** Sets the members to track. @param members the other members that have or will have servers */
   follow(members: readonly SerfMember[]): void {
+    this.#answeredAt = new Map(members.map(({ name }) => [name, this.#answeredAt.get(name)]))
     const present = members.filter(({ status }) => status !== 'left')
     const names = new Set(present.map(({ name }) => name))
     for (const [name, { abort }] of this.#members) {
@@ -104,8 +105,9 @@ export class MemberPings {
     return (pinged.hasFailed ? pinged.last === 'answered' : pinged.isConfirmed) ? 'answers' : 'silent'
   }
 
-  isReal(name: string): boolean {
-    return this.#members.get(name)?.isReal === true
+  /** True if a member has ever answered at its IP address, so it is not invented. Without a ring key, always true. */
+  isReal({ name, ip }: SerfMember): boolean {
+    return !this.#deps.hasRingKey || this.#answeredAt.get(name) === ip
   }
 
   alerts(): AdmissionRefusal[] {
@@ -139,7 +141,6 @@ export class MemberPings {
       isContainer,
       sinceMs: this.#deps.clock.nowMs(),
       isConfirmed: !hasFailed && (hasJustAnswered || !this.#deps.hasRingKey),
-      isReal: (isSamePlace && before.isReal) || !this.#deps.hasRingKey,
       last: hasFailed && isSamePlace && before.last === 'refused' ? 'refused' : undefined,
       abort: new AbortController(),
     }
@@ -160,7 +161,7 @@ export class MemberPings {
       // After a refused ping, silence changes nothing: only an answer replaces `refused`.
       if (result !== 'silent' || pinged.last !== 'refused') pinged.last = result
       pinged.isConfirmed ||= result === 'answered'
-      pinged.isReal ||= result === 'answered'
+      if (result === 'answered') this.#answeredAt.set(name, pinged.address.ip)
       if (this.agentOf(name) !== before) this.#changes.notify()
       if (result === 'answered' && !pinged.hasFailed) return
       const pauseMs = Math.max(

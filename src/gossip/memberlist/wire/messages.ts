@@ -195,7 +195,7 @@ export function decodeMessage(part: Uint8Array): PacketMessage {
 /** memberlist's limit for the delegate's state and for user messages. */
 const USER_BYTES_MAX = 20 << 20
 /**
- * The maximum number of entries in a push/pull: twice the members that a node keeps. It limits time
+ * The maximum number of entries in a push/pull: four times the members that a node keeps. It limits time
  * and memory. An empty entry takes 1 byte on the wire, but 200 bytes as an object.
  */
 const NODES_MAX = 2_048

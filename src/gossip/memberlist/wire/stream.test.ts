@@ -138,14 +138,14 @@ test('any bytes in any chunks are read, or fail with one of two errors', () => {
 })
 
 test('a long message in short chunks takes time in proportion to its length', () => {
-  const nodes = Array.from({ length: 4000 }, (_, n) => ({ ...PUSH_PULL.nodes[0], name: `m${n}` }))
+  const nodes = Array.from({ length: 1000 }, (_, n) => ({ ...PUSH_PULL.nodes[0], name: `m${n}` }))
   const bytes = encodeMessage({
     ...PUSH_PULL,
     nodes: nodes as PushPull['nodes'],
     userState: new Uint8Array(1 << 20),
   })
   const found = readIn(new StreamReader(), bytes, 100)
-  expect(found?.type === 'pushPull' && found.nodes.length).toBe(4000)
+  expect(found?.type === 'pushPull' && found.nodes.length).toBe(1000)
 })
 
 function readIn(

@@ -295,7 +295,7 @@ export class SerfCore {
     }
     if (nowMs >= this.#failedMemberPingAtMs && this.#pingsFailedMembers()) {
       this.#failedMemberPingAtMs =
-        nowMs + FAILED_MEMBER_PING_INTERVAL_MS + crowdPauseMs(this.#members.count('alive'))
+        nowMs + FAILED_MEMBER_PING_INTERVAL_MS + crowdPauseMs(this.#members.all())
       effects.push(...this.#members.pingFailedMember(this.#failedMemberPingCounter++))
     }
     if (nowMs >= this.#queueCheckAtMs) {

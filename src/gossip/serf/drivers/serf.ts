@@ -474,7 +474,7 @@ export class Serf implements GossipBackend {
     const startMs = this.#nowMs()
     if (startMs < this.#changePauseEndMs) return this.#changeTimer.schedule(this.#changePauseEndMs)
     // The pause begins now, because a listener can change this node's tags.
-    this.#changePauseEndMs = startMs + crowdPauseMs(this.#memberlist?.aliveCount() ?? 0)
+    this.#changePauseEndMs = startMs + crowdPauseMs(this.members())
     this.#changes.notify()
     this.#changePauseEndMs += 2 * (this.#nowMs() - startMs)
   }

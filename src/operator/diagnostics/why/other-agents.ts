@@ -24,14 +24,15 @@ const WELL_AGE_MS = { min: 5_000, perMember: 500 }
 /** The backoff between requests to a member that has never answered. It may be a plain Serf agent. */
 const UNANSWERED_BACKOFF = { minMs: 1_000, maxMs: 600_000 }
 /**
- * An answer above `usual` is kept only while all kept answers stay below `inAll`. A member can invent
+ * An answer above `usual` is kept only while all such answers stay below `inAll`. A member can invent
  * others, and can give each of them the largest answer.
  */
 const KEPT_BYTES = { usual: 16 * 1024, inAll: 2 ** 20 }
 
 /** True if an answer with this many bytes of JSON may be kept beside the answers of the other members. */
 export function mayKeep(bytes: number, others: readonly { readonly bytes: number }[]): boolean {
-  return bytes <= KEPT_BYTES.usual || sumOf(others, 'bytes') + bytes <= KEPT_BYTES.inAll
+  const large = others.filter(other => other.bytes > KEPT_BYTES.usual)
+  return bytes <= KEPT_BYTES.usual || sumOf(large, 'bytes') + bytes <= KEPT_BYTES.inAll
 }
 
 interface Known {
@@ -123,7 +124,7 @@ export class OtherAgents {
     const nowMs = this.#deps.clock.nowMs()
     if (nowMs < this.#nextRoundMs) return false
     const members = this.#members()
-    this.#nextRoundMs = nowMs + crowdPauseMs(members.length)
+    this.#nextRoundMs = nowMs + crowdPauseMs(members)
     const wellAgeMs = Math.max(WELL_AGE_MS.min, members.length * WELL_AGE_MS.perMember)
     const stateOf = ({ name, tags }: SerfMember) => JSON.stringify([tags, down.has(name)])
     const hasChanged = (member: SerfMember) => this.#known.get(member.name)?.state !== stateOf(member)
