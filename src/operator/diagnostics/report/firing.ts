@@ -1,7 +1,9 @@
 /** Follows the errors of a balancer over time, and finds those that explain what has happened to requests. */
+import { say } from '../../../base/tools/index.ts'
 import { type Alert, causeOf, reportedIn } from '../alerts/alert.ts'
 import { groupByTitle, titleText } from '../alerts/groups.ts'
 import { inhibitedIn, isBlinding } from '../alerts/inhibition.ts'
+import type { PoolCase } from '../alerts/types/pools.ts'
 import type { Code } from '../alerts/types/table.ts'
 
 export interface FiringAlert extends Alert {
@@ -30,6 +32,18 @@ export interface AlertGroup {
    */
   readonly keys: readonly string[]
 }
+
+/**
+ * A group as an incident keeps it. A whole alert refers to the facts of the whole ring, so each incident
+ * would keep megabytes.
+ */
+export interface Cause extends Omit<AlertGroup, 'alerts'> {
+  readonly alerts: readonly [AlertNames, ...AlertNames[]]
+  /** The title while a backup server answers, if it is not `present`. */
+  readonly allDown: string | undefined
+}
+
+type AlertNames = Pick<Alert, 'id' | 'subject' | 'name'>
 
 /**
  * An error of a server can explain failed requests only if it began at most this long before them.
@@ -109,7 +123,7 @@ export class Firing {
    * likeliest first. Pools with the same error share one group, and so get the same title.
    * @param hurt maps each affected pool to the time since which its requests fail or wait
    */
-  ofPools(hurt: ReadonlyMap<string, number>): Map<string, AlertGroup[]> {
+  ofPools(hurt: ReadonlyMap<string, number>): Map<string, Cause[]> {
     const explains = (alert: FiringAlert, pool: string) => {
       if (isBlinding(alert)) return alert.code !== 'haproxy-down' || !alert.isInhibited
       if (!alert.pools.includes(pool)) return false
@@ -121,15 +135,15 @@ export class Firing {
     const sorted = groups.toSorted((a, b) => rankOf(a) - rankOf(b))
     const isOf = (pool: string) => (group: AlertGroup) =>
       group.alerts.some(alert => explains(alert, pool))
-    return new Map(pools.map(pool => [pool, sorted.filter(isOf(pool))]))
+    return new Map(pools.map(pool => [pool, sorted.filter(isOf(pool)).map(toCause)]))
   }
 
   /**
    * Makes a group for an error that Muster only assumes, because it ended before any rule could see it.
    */
-  assume(alert: Alert, atMs: number): AlertGroup {
+  assume(alert: Alert, atMs: number): Cause {
     const [group] = this.#group([{ ...alert, sinceMs: atMs, isInhibited: false }]) as [AlertGroup]
-    return { ...group, detail: '', keys: [`${atMs} ${alert.id}`] }
+    return { ...toCause(group), detail: '', keys: [`${atMs} ${alert.id}`] }
   }
 
   #group(all: readonly FiringAlert[]): AlertGroup[] {
@@ -154,9 +168,26 @@ export class Firing {
   }
 }
 
+export function toCause(group: AlertGroup): Cause {
+  const namesOf = ({ id, subject, name }: Alert) => ({ id, subject, name })
+  const [first, ...others] = group.alerts
+  return { allDown: allDownText(group), ...group, alerts: [namesOf(first), ...others.map(namesOf)] }
+}
+
 /** True if both groups have a common subject, even if their words have changed. */
-export function overlap(a: AlertGroup | undefined, b: AlertGroup | undefined): boolean {
+export function overlap(a: Cause | undefined, b: Cause | undefined): boolean {
   return a !== undefined && b !== undefined && a.keys.some(key => b.keys.includes(key))
+}
+
+/**
+ * Returns a title such as `All 3 servers of web are out`. It is used while a backup server answers,
+ * because the usual title "has no server" would then look wrong.
+ */
+function allDownText({ code, alerts }: AlertGroup): string | undefined {
+  const [{ name, fields, root }] = alerts
+  if (code !== 'pool-empty' || alerts.length > 1 || root?.level !== 'error') return undefined
+  const { servers } = (fields as PoolCase).pool
+  return servers > 1 ? say`All ${servers} servers of ${name} are out` : undefined
 }
 
 function rankOf(group: AlertGroup): number {

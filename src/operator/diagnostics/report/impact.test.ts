@@ -458,3 +458,10 @@ test('when a server is back, the cause of its absence is not told any more', () 
   after(1)
   expect(detail()).not.toContain(SERVER.address)
 })
+
+test('an incident does not keep the facts of the whole ring', () => {
+  const { after, tracker } = balancer()
+  after(1, { servers: ALL_DOWN, failed: 5 })
+  expect(tracker.named?.code).toBe('pool-empty')
+  expect(JSON.stringify(tracker.named)).not.toContain('"members"')
+})

@@ -3,17 +3,16 @@
  * only explain it, unless an alert proves that requests cannot arrive.
  */
 import type { Status } from '../../../cluster/api/index.ts'
-import { formatCount, say } from '../../../base/tools/index.ts'
+import { formatCount } from '../../../base/tools/index.ts'
 import { assumedAlert } from '../alerts/alerts.ts'
 import { RECENT_MS, titleOf } from '../alerts/cases.ts'
 import { byImpact, type Impact, IMPACTS } from '../alerts/impacts.ts'
 import type { Facts } from '../alerts/facts.ts'
 import { type Alert, impactOf, makeAlert } from '../alerts/alert.ts'
 import { type BackupServer, rateOf, type Sample } from '../../../balancer/metrics/index.ts'
-import type { PoolCase } from '../alerts/types/pools.ts'
 import { requestCauseText } from '../alerts/types/requests.ts'
 import { type Evidence, type PoolOutcome, TrafficWatch } from '../traffic/traffic-watch.ts'
-import { type AlertGroup, Firing } from './firing.ts'
+import { type AlertGroup, type Cause, Firing, toCause } from './firing.ts'
 import { explain, type Incident, Incidents, type ImpactTally, tallyOf } from './incidents.ts'
 
 /**
@@ -79,7 +78,7 @@ export interface Observed {
 /** A group of alerts that the summary can name, with its impact. */
 interface Candidate {
   readonly impact: Impact
-  readonly cause: AlertGroup
+  readonly cause: Cause
   /** The incident, if failed or waiting requests prove the impact. */
   readonly incident?: Incident
   readonly outcome?: PoolOutcome | undefined
@@ -124,7 +123,7 @@ export class ImpactTracker {
   readonly #excusedSeconds = new Map<string, number>()
   /** The last fault with a known cause that users have not noticed. */
   #unnoticed: { readonly result: BalancerImpact; readonly untilMs: number } | undefined
-  #named: AlertGroup | undefined
+  #named: Cause | undefined
 
   /** True from the end of HAProxy until it answers again. */
   get isDown(): boolean {
@@ -137,7 +136,7 @@ export class ImpactTracker {
   }
 
   /** The alert that the last result of `judge` is about, if it still holds. */
-  get named(): AlertGroup | undefined {
+  get named(): Cause | undefined {
     return this.#named
   }
 
@@ -301,7 +300,10 @@ export class ImpactTracker {
     // With a wrong clock, nobody knows whether a certificate had expired.
     if (all.some(({ code }) => code === 'clock-differs'))
       this.#incidents.forget(({ cause }) => cause?.code === 'certificate-expired')
-    const candidates = all.map(cause => ({ impact: this.#impactOf(cause, atMs), cause }))
+    const candidates = all.map(group => ({
+      impact: this.#impactOf(group, atMs),
+      cause: toCause(group),
+    }))
     for (const { impact, cause } of candidates.filter(({ impact }) => !IMPACTS[impact].isUnnoticed)) {
       const down = impact === 'down' ? this.#down : undefined
       const incident = this.#incidents.ofCause(cause, atMs, down?.sinceMs)
@@ -352,7 +354,7 @@ export class ImpactTracker {
       this.#suspect(cause),
       impact === 'expired' && UNCOUNTED,
     ]
-    const words = impact === 'backup' ? allDownText(cause) : undefined
+    const words = impact === 'backup' ? cause.allDown : undefined
     if (isOver) this.#named = undefined
     return {
       ...counted,
@@ -389,12 +391,7 @@ export class ImpactTracker {
     return { ...this.#counted(incidents, last.cause, state, facts), title: last.cause.past, detail }
   }
 
-  #counted(
-    incidents: readonly Incident[],
-    cause: AlertGroup,
-    state: State,
-    facts: Facts,
-  ): BalancerImpact {
+  #counted(incidents: readonly Incident[], cause: Cause, state: State, facts: Facts): BalancerImpact {
     if (incidents.length === 0) return { ...NO_IMPACT, ...state }
     const pools = [...new Set(incidents.map(({ pool }) => pool))]
     return {
@@ -414,7 +411,7 @@ export class ImpactTracker {
    * If the alert is about a crash, returns a sentence that names the request suspected of causing it.
    * Otherwise returns an empty string.
    */
-  #suspect({ code }: AlertGroup): string {
+  #suspect({ code }: Cause): string {
     const request = this.traffic.alerts().find(alert => alert.code === 'request-crashes')
     return request?.code === 'request-crashes' && code.startsWith('crash')
       ? `${requestCauseText(request)}.`
@@ -446,19 +443,8 @@ function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | unde
   return failed > 0 ? 'failing' : undefined
 }
 
-/**
- * Returns a title such as `All 3 servers of web are out`. It is used while a backup server answers,
- * because the usual title "has no server" would then look wrong.
- */
-function allDownText({ code, alerts }: AlertGroup): string | undefined {
-  const [{ name, fields, root }] = alerts
-  if (code !== 'pool-empty' || alerts.length > 1 || root?.level !== 'error') return undefined
-  const { servers } = (fields as PoolCase).pool
-  return servers > 1 ? say`All ${servers} servers of ${name} are out` : undefined
-}
-
 /** Returns the name of the pool for the sentence about users. Empty if the title names it, or if it is the only one. */
-function siteOf(pool: string | undefined, { alerts }: AlertGroup, facts: Facts): string {
+function siteOf(pool: string | undefined, { alerts }: Cause, facts: Facts): string {
   const isNamed = alerts.some(({ subject }) => subject === pool)
   return pool === undefined || isNamed || facts.pools.length < 2 ? '' : titleOf(facts, pool)
 }

@@ -6,7 +6,7 @@ import { sumOf } from '../../../base/tools/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import { isBlinding } from '../alerts/inhibition.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
-import { type AlertGroup, overlap } from './firing.ts'
+import { type Cause, overlap } from './firing.ts'
 
 /** The impacts of one fault on users, as numbers. */
 export interface ImpactTally {
@@ -44,7 +44,7 @@ export interface Incident {
   backup?: string
   /** A balancer whose requests may be missing in the sum of all balancers. */
   unseen?: string | undefined
-  cause?: AlertGroup
+  cause?: Cause
   /** The last time at which the alerts in `cause` were firing. */
   causeMs: number
 }
@@ -82,7 +82,7 @@ export class Incidents {
    * Extends or begins an incident without a pool. Use it for a fault that always affects users, such as
    * a halted HAProxy.
    */
-  ofCause(cause: AlertGroup, atMs: number, sinceMs = atMs): Incident {
+  ofCause(cause: Cause, atMs: number, sinceMs = atMs): Incident {
     const last = this.#list.findLast(
       incident => incident.pool === undefined && overlap(incident.cause, cause),
     )
@@ -94,7 +94,7 @@ export class Incidents {
   }
 
   /** Lists the incidents of one fault. A fault can affect several pools, and each pool several times. */
-  ofFault(cause: AlertGroup | undefined, incident?: Incident): Incident[] {
+  ofFault(cause: Cause | undefined, incident?: Incident): Incident[] {
     return this.#list.filter(other => other === incident || overlap(other.cause, cause))
   }
 
@@ -122,7 +122,7 @@ export class Incidents {
 }
 
 /** Gives an incident the best cause that is known. @param candidates the likeliest is first */
-export function explain(incident: Incident, candidates: readonly AlertGroup[], atMs: number): void {
+export function explain(incident: Incident, candidates: readonly Cause[], atMs: number): void {
   const { cause: known } = incident
   const same = candidates.find(cause => cause.code === known?.code && overlap(cause, known))
   if (same !== undefined) incident.causeMs = atMs
@@ -135,11 +135,7 @@ export function explain(incident: Incident, candidates: readonly AlertGroup[], a
   incident.causeMs = atMs
 }
 
-function isBetter(
-  best: AlertGroup,
-  { cause: known, causeMs, lastMs }: Incident,
-  atMs: number,
-): boolean {
+function isBetter(best: Cause, { cause: known, causeMs, lastMs }: Incident, atMs: number): boolean {
   if (known === undefined || known.code === 'requests-fail') return true
   const isHurtNow = atMs - lastMs < 1_500
   if (isHurtNow && lastMs - causeMs > LATE_MS) return true

@@ -499,7 +499,9 @@ export class Reporter {
     const isNamed = (alert: Alert) =>
       named?.alerts.some(({ id }) => id === alert.id) ??
       (isOwn ? alert.code === 'requests-fail' : `${titleText([alert], 'present')}.` === summary.title)
-    const alert = named?.alerts[0] ?? firing.alerts.find(isNamed)
+    const alert =
+      firing.alerts.find(({ id, code }) => id === named?.alerts[0].id && code === named.code) ??
+      firing.alerts.find(isNamed)
     const server = alert && parts.serverOf(alert)
     const remaining = alert?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
     const servers = summary.status === 'ok' ? parts.summaryWithoutTrouble(pools, facts) : remaining
