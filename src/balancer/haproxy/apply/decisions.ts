@@ -417,7 +417,7 @@ const PROBES_MAX = 256
 const PAUSE_MS = 1_000
 /** The pause after the first failed probe. It doubles with each further failure. */
 const RETRY_MS_MIN = 50
-/** The mean time between two retries, of all servers together, is at least this long. A member can invent servers. */
+/** Each failing server makes the next pause this much longer. So invented servers cause about 200 retries a second. */
 const RETRY_SPACING_MS = 5
 
 interface ProbedServer {

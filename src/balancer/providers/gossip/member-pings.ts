@@ -20,8 +20,8 @@ const PAUSE_MS_MIN = 250
 const PAUSE_MS_MAX = 5_000
 const PAUSE_PER_SILENCE = 1 / 20
 /**
- * The mean time between two repeated pings, of all members together, is at least this long. A member
- * can invent others.
+ * Each waiting member makes the next pause this much longer. So invented members cause about 50 repeated
+ * pings a second.
  */
 const REPEAT_SPACING_MS = 20
 /** An alert is raised after this time without an answer. A single lost packet must not raise it. */

@@ -17,8 +17,9 @@ import {
 import { type OpenOptions, PacketRefusedError, type SealOptions } from './packet.ts'
 
 /**
- * The limits for a message on the wire, and after decompression. A push/pull of the largest ring with the most events
- * fits. Go's memberlist takes 20 MiB, and that much would keep an agent busy for seconds.
+ * The limits for a message on the wire, and after decompression. Each push/pull of Muster fits. One of
+ * stock Serf may not, if it has hundreds of events near 9 KiB.
+ * Go's memberlist takes 20 MiB, and that much would keep an agent busy for seconds.
  */
 const MESSAGE_BYTES_MAX = 4 << 20
 const DECOMPRESSED_BYTES_MAX = 8 << 20
