@@ -1,5 +1,5 @@
 #!/bin/sh
-# An example for acme.dns_hook (docs/https.md). It changes a zone by RFC 2136, as BIND, Knot and PowerDNS allow it.
+# An example for acme.dns_hook (docs/guides/https.md). It changes a zone by RFC 2136, as BIND, Knot and PowerDNS allow it.
 # It needs the package bind9-dnsutils. For another provider, replace `update` by a call of its API.
 #
 #   dns-hook.sh present|cleanup _acme-challenge.example.org. VALUE

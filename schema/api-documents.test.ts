@@ -4,8 +4,8 @@ import { apiDocument, openApiDocument } from './api-documents.ts'
 
 const read = (path: string) => readFileSync(new URL(path, import.meta.url), 'utf8')
 
-test('docs/api.md says what the table of routes says (to renew: npx tsx scripts/renew.ts)', () => {
-  expect(read('../docs/api.md')).toBe(apiDocument())
+test('docs/reference/api.md says what the table of routes says (to renew: npx tsx scripts/renew.ts)', () => {
+  expect(read('../docs/reference/api.md')).toBe(apiDocument())
 })
 
 test('schema/openapi.json says what the table of routes says (to renew: npx tsx scripts/renew.ts)', () => {

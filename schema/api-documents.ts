@@ -1,4 +1,4 @@
-/** Makes schema/openapi.json and docs/api.md from the table in `src/cluster/api/routes.ts`. */
+/** Makes schema/openapi.json and docs/reference/api.md from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
 import * as answers from '../src/cluster/api/answers/index.ts'
 import type { Caller, ApiRoute } from '../src/cluster/api/route.ts'
@@ -52,7 +52,7 @@ export function openApiDocument(): string {
     description: 'A key or a code from `muster dashboard`.',
   }
   const error = {
-    description: 'An error. docs/api.md explains each status.',
+    description: 'An error. docs/reference/api.md explains each status.',
     content: contentOf(MEDIA_TYPES.json, 'ErrorAnswer'),
   }
   const document = {
@@ -65,7 +65,7 @@ export function openApiDocument(): string {
   return `${JSON.stringify(document, undefined, 2)}\n`
 }
 
-/** Returns `docs/api.md`. */
+/** Returns `docs/reference/api.md`. */
 export function apiDocument(): string {
   const callers = Object.entries(CALLERS).map(([name, who]) => [`\`${name}\``, who])
   const overview = routes.map(([endpoint, { rights, isCommand, summary }]) => [

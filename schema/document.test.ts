@@ -5,8 +5,8 @@ import { configurationDocument, schemaDocument } from './document.ts'
 
 const root = fileURLToPath(new URL('../', import.meta.url))
 
-test('docs/configuration.md says what the schema says (to renew: npx tsx scripts/renew.ts)', async () => {
-  await expect(configurationDocument()).toMatchFileSnapshot(`${root}docs/configuration.md`)
+test('docs/reference/configuration.md says what the schema says (to renew: npx tsx scripts/renew.ts)', async () => {
+  await expect(configurationDocument()).toMatchFileSnapshot(`${root}docs/reference/configuration.md`)
 })
 
 test('schema/muster.schema.json is what the agent checks (to renew: npx tsx scripts/renew.ts)', () => {

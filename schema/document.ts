@@ -35,7 +35,7 @@ export function schemaDocument(): string {
   return `${JSON.stringify({ ...jsonSchema(), title: 'muster.yaml' }, undefined, 2)}\n`
 }
 
-/** `docs/configuration.md`, made from the schema and the table of flags. A test keeps the file up to date. */
+/** `docs/reference/configuration.md`, made from the schema and the table of flags. A test keeps the file up to date. */
 export function configurationDocument(): string {
   const sections = Object.entries(jsonSchema().properties ?? {}).flatMap(([key, schema]) =>
     sectionOf(key, schema),

@@ -6,9 +6,9 @@ import { configurationDocument, schemaDocument } from '../schema/document.ts'
 
 const root = new URL('../', import.meta.url)
 const files = {
-  'docs/configuration.md': configurationDocument(),
+  'docs/reference/configuration.md': configurationDocument(),
   'schema/muster.schema.json': schemaDocument(),
-  'docs/api.md': apiDocument(),
+  'docs/reference/api.md': apiDocument(),
   'schema/openapi.json': openApiDocument(),
 }
 for (const [path, text] of Object.entries(files)) writeFileSync(new URL(path, root), text)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# An example for balancer.failover.hook (docs/second-balancer.md): the active balancer announces the address by BGP.
+# An example for balancer.failover.hook (docs/guides/second-balancer.md): the active balancer announces the address by BGP.
 # NOT TRIED with a real router, only with a second BIRD. It needs the package bird2, and bird.conf from this folder.
 #
 #   balancer:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# An example for balancer.failover.hook (docs/second-balancer.md): assigns a Floating IP of Hetzner Cloud to the active balancer.
+# An example for balancer.failover.hook (docs/guides/second-balancer.md): assigns a Floating IP of Hetzner Cloud to the active balancer.
 # NOT TRIED at Hetzner, only against a stand-in for its API. It needs the packages curl and jq.
 #
 #   balancer:

@@ -1,4 +1,4 @@
-# Add this to your prometheus.yml. docs/dashboard.md explains it.
+# Add this to your prometheus.yml. docs/guides/dashboard.md explains it.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

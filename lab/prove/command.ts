@@ -103,7 +103,7 @@ With -o json, the output of COMMAND goes to standard error.
 COMMAND can also use the unix socket in ${SOCKET_VARIABLE}: each line, such as "mark NAME", is answered with "ok" or an error.
 
 Exit status: 0 if COMMAND succeeded, all requests were sent, none was lost or doubled, and all unknown ones were in flight
-at a kill or freeze; 1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/proving.md`,
+at a kill or freeze; 1 otherwise; 2 wrong usage; 130 interrupted, with the results so far. More: docs/guides/proving.md`,
   examples: [
     'muster prove --url http://10.0.0.1/ --kinds close,keep-alive,post --ledger /srv/executed -- ./deploy.sh',
     'muster prove churn --duration 10m --seed 7',

@@ -154,7 +154,7 @@ export class Dashboard {
     const origin = balancing && (await this.#origin(balancing))
     if (balancing && dashboard.host !== undefined && origin === undefined)
       problems.push(
-        `HAProxy does not serve ${dashboard.host}. An own template needs two more lines: see docs/dashboard.md.`,
+        `HAProxy does not serve ${dashboard.host}. An own template needs two more lines: see docs/guides/dashboard.md.`,
       )
     const address = isProgramRole(role) ? (api.listen ?? own) : (own ?? api.listen)
     if (address !== undefined || origin !== undefined) return { address, origin, problems }

@@ -3,14 +3,16 @@ import { expect, test } from 'vitest'
 import { wholeProgram } from './program.ts'
 
 const { commands } = await wholeProgram()
-const lines = readFileSync(new URL('../../docs/commands.md', import.meta.url), 'utf8').split('\n')
-/** Options that many commands have; docs/commands.md describes them once. */
+const lines = readFileSync(new URL('../../docs/reference/commands.md', import.meta.url), 'utf8').split(
+  '\n',
+)
+/** Options that many commands have; docs/reference/commands.md describes them once. */
 const SHARED = ['-output', '-o', '-socket', '-rpc-addr', '-rpc-auth', '-format', '-help', '-h']
 
 const isIn = (text: string) => (flag: string) => new RegExp(`(?<![\\w-])-?${flag}(?![\\w-])`).test(text)
 
 /**
- * Returns a command's flags. Long flags have one dash, because docs/commands.md can use one or
+ * Returns a command's flags. Long flags have one dash, because docs/reference/commands.md can use one or
  * two.
  */
 function flagsOf(name: string): string[] {
@@ -20,12 +22,12 @@ function flagsOf(name: string): string[] {
     .flatMap(({ short, long }) => [short, long?.replace('--', '-')].filter(flag => flag !== undefined))
 }
 
-test('docs/commands.md has the groups of muster --help, in their order', () => {
+test('docs/reference/commands.md has the groups of muster --help, in their order', () => {
   const groups = new Set(commands.map(command => `## ${command.helpGroup().replace(':', '')}`))
   expect(lines.filter(line => line.startsWith('## '))).toEqual([...groups])
 })
 
-test('docs/commands.md describes every command and every flag', () => {
+test('docs/reference/commands.md describes every command and every flag', () => {
   const missing = commands.flatMap(command => {
     const name = command.name()
     const about = lines.filter(line => line.includes(`\`muster ${name}`))

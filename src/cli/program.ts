@@ -19,7 +19,7 @@ interface ListedCommand {
   readonly load?: () => Promise<{ readonly command: CommandSpec }>
 }
 
-/** The groups of `muster --help` and of docs/commands.md, in their order. */
+/** The groups of `muster --help` and of docs/reference/commands.md, in their order. */
 const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   "In an application's folder": [
     {

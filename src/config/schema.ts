@@ -57,7 +57,7 @@ const services = mapOf(service).transform((all, context) => {
   return all
 })
 
-/** Checks `muster.yaml`. A JSON schema and `docs/configuration.md` are made from this schema. */
+/** Checks `muster.yaml`. A JSON schema and `docs/reference/configuration.md` are made from this schema. */
 export const FileSchema = z.strictObject({
   node: section({
     name: line

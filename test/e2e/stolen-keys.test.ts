@@ -1,4 +1,4 @@
-/** The rights of a member with only the ring key, the change of keys, and the guide in docs/keys.md. */
+/** The rights of a member with only the ring key, the change of keys, and the guide in docs/guides/keys.md. */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:https'

@@ -3,7 +3,7 @@ import { basename, dirname, join, relative, resolve } from 'node:path'
 import { parseSync } from 'rolldown/utils'
 import { expect, test } from 'vitest'
 
-/** The layers and their modules, as in docs/architecture.md. A module imports only modules before it. */
+/** The layers and their modules, as in docs/internals/architecture.md. A module imports only modules before it. */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
   base: ['tools', 'codec', 'outbound', 'docker', 'event-log'],
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
@@ -138,8 +138,8 @@ test('every module has its place in a layer', () => {
   expect([...new Set(files.map(moduleOf))].sort()).toEqual(MODULES.toSorted())
 })
 
-test('docs/architecture.md lists the modules in their order', () => {
-  const page = readFileSync(join(root, 'docs/architecture.md'), 'utf8')
+test('docs/internals/architecture.md lists the modules in their order', () => {
+  const page = readFileSync(join(root, 'docs/internals/architecture.md'), 'utf8')
   const listed = [...page.matchAll(/^\| `([\w-]+(?:\/[\w-]+)?)` \|/gm)].map(([, name = '']) => name)
   expect(listed).toEqual(MODULES)
 })

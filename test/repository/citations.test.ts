@@ -6,7 +6,7 @@ const root = resolve(import.meta.dirname, '../..')
 
 /** The numbers of a page's sections: `6`, `6.2`. */
 function sectionsOf(page: string): Set<string> {
-  const text = readFileSync(join(root, `docs/wire/${page}.md`), 'utf8')
+  const text = readFileSync(join(root, `docs/internals/wire/${page}.md`), 'utf8')
   return new Set([...text.matchAll(/^###? (\d+(?:\.\d+)?)\b/gm)].map(([, number]) => number as string))
 }
 

@@ -5,7 +5,7 @@ import { Hosts } from '../../lab/harness/hosts.ts'
 import { Kubernetes, PODS, SERVICES } from '../../lab/harness/kubernetes.ts'
 import type { Tier } from '../../lab/harness/tier.ts'
 
-const DOCS = readFileSync(join(import.meta.dirname, '../../docs/providers.md'), 'utf8')
+const DOCS = readFileSync(join(import.meta.dirname, '../../docs/guides/providers.md'), 'utf8')
 /** The Role and its binding, exactly as the docs have them. */
 export const ROLE = /```yaml\n(apiVersion: rbac[^`]+)```/.exec(DOCS)?.[1] ?? ''
 export const ROLE_WITHOUT_SCALE = ROLE.replace(/ *# Only for scale[^]*?(?=---)/, '')

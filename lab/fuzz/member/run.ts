@@ -1,4 +1,4 @@
-/** Lets a hostile member attack real agents under load, and then follows the guide for a theft in docs/keys.md. */
+/** Lets a hostile member attack real agents under load, and then follows the guide for a theft in docs/guides/keys.md. */
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'

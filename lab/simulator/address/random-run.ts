@@ -1,4 +1,4 @@
-/** One random test of the shared address (docs/simulation.md). */
+/** One random test of the shared address (docs/internals/simulation.md). */
 import { FAULTS, Operator, PLANNED } from './events.ts'
 import type { Host } from './host.ts'
 import { Site } from './site.ts'

@@ -78,7 +78,7 @@ function latencyRows(cells: readonly CellResult[]): string[][] {
   return [head, ...rows]
 }
 
-/** Returns the plots of docs/simulation/lifeguard.svg. */
+/** Returns the plots of docs/internals/simulation/lifeguard.svg. */
 export function lifeguardPlots(cells: readonly CellResult[]): Plot[] {
   const interval = cells.filter(({ experiment }) => experiment === 'interval')
   if (interval.length === 0) return []

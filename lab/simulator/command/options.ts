@@ -93,7 +93,7 @@ export function simProgram(runs: Runs): Command {
       `
 The same seed gives the same run, whatever the number of jobs. A ring of 1000 members takes minutes.
 Exit status: 0 all members agreed, or the scenario ran; 1 some members did not agree; 2 wrong usage; 130 interrupted.
-More: docs/simulation.md`,
+More: docs/internals/simulation.md`,
     )
   addRandom(sim, runs)
   addScenario(sim, runs)

@@ -37,7 +37,7 @@ function costRows(results: readonly ScaleResult[]): string[][] {
   return [head, ...rows]
 }
 
-/** Returns the plots of docs/simulation/scale.svg. */
+/** Returns the plots of docs/internals/simulation/scale.svg. */
 export function scalePlots(results: readonly ScaleResult[]): Plot[] {
   const sizes = sizesOf(results)
   const x = { label: 'members, logarithmic', scale: 'log', marks: sizes, min: sizes[0] ?? 1 } as const

@@ -1,4 +1,4 @@
-/** Runs one deploy with faults at random steps, and checks how it ends (docs/simulation.md). */
+/** Runs one deploy with faults at random steps, and checks how it ends (docs/internals/simulation.md). */
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { StateRing } from '../state/ring.ts'
 import { APP, FLAWS, Host, keyOf, type Site } from './host.ts'

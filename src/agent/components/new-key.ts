@@ -1,4 +1,4 @@
-/** A new ring key is a clean start, because a thief may have had the old one (docs/keys.md). */
+/** A new ring key is a clean start, because a thief may have had the old one (docs/guides/keys.md). */
 import { join } from 'node:path'
 import * as z from 'zod'
 import { poll, sleep, StateFile } from '../../base/tools/index.ts'

@@ -84,7 +84,7 @@ export const CERTIFICATE_SENTENCES: Sentences<
   'certificate-expired': ({ name, until, orderedBy }) =>
     say`the certificate ${name} has expired at ${utc(until)}${ifKnown`; ${orderedBy} renews it now`}`,
   'certificate-unused': ({ name }) =>
-    say`HAProxy does not use the certificate ${name}: no bind line of the template has acme.crt (docs/https.md)`,
+    say`HAProxy does not use the certificate ${name}: no bind line of the template has acme.crt (docs/guides/https.md)`,
   'certificate-own': 'renew the file, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
     say`${name} has no address in DNS (${detail}). Add a record for each balancer${nextOrder(retryInMs)}`,

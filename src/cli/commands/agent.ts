@@ -68,7 +68,7 @@ export function agentCommand(example: string, localFile?: string): CommandSpec {
     notes: `A command after -- runs as the service web.
 Defaults are in parentheses. Every option also works with one dash, as in Serf.
 Without -f, the agent reads the file in MUSTER_CONFIG_FILE, else ${localFile === undefined ? '' : `./${localFile}, else `}/etc/muster/muster.yaml.
-All settings, with their environment variables: docs/configuration.md`,
+All settings, with their environment variables: docs/reference/configuration.md`,
     examples: [example],
     connection: 'none',
     printsJson: false,

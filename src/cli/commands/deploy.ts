@@ -53,7 +53,7 @@ export const command: CommandSpec = {
   notes: `It reads ./${SITE_FILE}, and offers to write one if there is none. It needs ssh, rsync and git here, and on the hosts root or sudo.
 The agents do the switch, so a lost connection stops nothing. Ctrl-C goes back.
 
-Exit status 0: each host that was not skipped runs this release. See docs/deploying.md`,
+Exit status 0: each host that was not skipped runs this release. See docs/guides/deploying.md`,
   examples: ['muster deploy', 'muster deploy --back', 'muster deploy -f staging.yaml --dry-run'],
   connection: 'none',
   run: runDeploy,
@@ -300,7 +300,7 @@ async function proposeFile(): Promise<void> {
   const example = starterFile(['root@203.0.113.10'], 'shop.example.org')
   if (example === undefined)
     throw new UsageError(
-      `there is no ${SITE_FILE} here, and no Dockerfile, Procfile or package.json that tells how to start. docs/deploying.md has examples`,
+      `there is no ${SITE_FILE} here, and no Dockerfile, Procfile or package.json that tells how to start. docs/guides/deploying.md has examples`,
     )
   if (!process.stdin.isTTY) {
     print(example.text)

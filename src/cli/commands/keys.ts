@@ -22,7 +22,7 @@ export const command: CommandSpec = {
   ],
   notes:
     'With - for KEY, the key comes from the standard input, where other users cannot see it. ' +
-    '--rotate does not lock out a thief, who would get the new key, too: see docs/keys.md.',
+    '--rotate does not lock out a thief, who would get the new key, too: see docs/guides/keys.md.',
   examples: ['muster keys --rotate', 'muster keys --install - <new.key'],
   connection: 'rpc',
   run: runKeys,

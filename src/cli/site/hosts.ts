@@ -196,7 +196,7 @@ export function ringProblemOf(hosts: readonly FoundHost[]): string | undefined {
   if (twin !== undefined) return `two entries of site.hosts lead to the member ${twin.node}`
   const lacksKey = hosts.length > 1 && first !== undefined && first.ringKey === undefined
   return lacksKey
-    ? `the ring of ${first.label} has no key, so its agents cannot ask each other. See docs/keys.md`
+    ? `the ring of ${first.label} has no key, so its agents cannot ask each other. See docs/guides/keys.md`
     : undefined
 }
 

@@ -16,7 +16,7 @@ export type ApiRoute = Route &
   ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'ring'>[] })
 
 interface Route {
-  /** One or two sentences for docs/api.md. */
+  /** One or two sentences for docs/reference/api.md. */
   readonly summary: string
   /**
    * The callers that may use the route. If the list has `ring`, a client can add the parameter `node`,

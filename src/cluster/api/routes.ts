@@ -1,6 +1,6 @@
 /**
  * The HTTP API as one table. The server, the types of handlers and clients, schema/openapi.json and
- * docs/api.md all come from it. For a new route, add a row here, and a handler to the `api` of a
+ * docs/reference/api.md all come from it. For a new route, add a row here, and a handler to the `api` of a
  * component in `agent/components/`. Then run `npx tsx scripts/renew.ts`.
  */
 import * as z from 'zod'

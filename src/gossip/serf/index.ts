@@ -3,7 +3,7 @@
  * cluster. `core` is the protocol without I/O, `keys` rotates encryption keys, `snapshot`
  * saves the known peers, and `drivers` runs these parts. `rpc` has the server and the client
  * of Serf's RPC. `remote` uses a real Serf agent instead of our own gossip. In comments,
- * "serf-rpc" is docs/wire/serf-rpc.md.
+ * "serf-rpc" is docs/internals/wire/serf-rpc.md.
  */
 export {
   connectRpc,

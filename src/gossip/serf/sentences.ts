@@ -28,7 +28,7 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ member }) => member,
     title: has('a forged Lamport clock'),
     sentence: ({ member }) =>
-      say`${member} has a Lamport clock that no honest ring reaches, so its queries, events and leaves are ignored. Somebody with the ring key has forged a message, and stock Serf agents keep such a time. See docs/keys.md, "If a key was stolen"`,
+      say`${member} has a Lamport clock that no honest ring reaches, so its queries, events and leaves are ignored. Somebody with the ring key has forged a message, and stock Serf agents keep such a time. See docs/guides/keys.md, "If a key was stolen"`,
   },
   'key-mismatch': {
     topic: 'member',

@@ -108,7 +108,7 @@ async function replaceContainers(times: number): Promise<void> {
   expect(after.filter(id => before.includes(id))).toEqual([])
   await expectNothingLost(tier, load)
 
-  // While Docker starts, its published ports refuse connections for a moment. See docs/containers.md.
+  // While Docker starts, its published ports refuse connections for a moment. See docs/guides/containers.md.
   docker.kill('SIGKILL')
   await docker.start()
   await untilServers(2)

@@ -1,4 +1,4 @@
-/** The answers of the API. Each schema that is exported here has the same name in OpenAPI and in docs/api.md. */
+/** The answers of the API. Each schema that is exported here has the same name in OpenAPI and in docs/reference/api.md. */
 export * from './addresses.ts'
 export * from './applications.ts'
 export * from './certificates.ts'

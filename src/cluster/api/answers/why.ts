@@ -6,7 +6,9 @@ import { HistoryRecord } from './history.ts'
 
 export const AlertReport = z
   .object({
-    code: text.describe('Codes never change. docs/why.md lists them, and says what to do about each.'),
+    code: text.describe(
+      'Codes never change. docs/guides/why.md lists them, and says what to do about each.',
+    ),
     level: z
       .enum(LEVELS)
       .describe(

@@ -23,7 +23,7 @@ export interface RpcBackend {
   tags(): Readonly<Record<string, string>>
   /** Replaces all tags. */
   setTags(tags: Record<string, string>): Promise<void>
-  /** The agent's statistics in named sections (docs/wire/serf-rpc.md §4.15). */
+  /** The agent's statistics in named sections (docs/internals/wire/serf-rpc.md §4.15). */
   stats(): Readonly<Record<string, Readonly<Record<string, string>>>>
   /**
    * Calls the listener for each event. Changes of several members can arrive as one event, as in Serf.

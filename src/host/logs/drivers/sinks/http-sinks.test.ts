@@ -66,7 +66,7 @@ const stored = (asked: Asked): Answer => [
 ]
 
 test('the template in the docs is the one that the agent installs', () => {
-  const path = new URL('../../../../../docs/index-template.json', import.meta.url)
+  const path = new URL('../../../../../docs/reference/index-template.json', import.meta.url)
   expect(JSON.parse(readFileSync(path, 'utf8'))).toEqual(indexTemplate('muster-%Y.%m.%d').body)
 })
 
