@@ -170,9 +170,8 @@ test('an empty pool names the server that was stopped last', async () => {
     await tier.signal(name, 'TERM')
     if (name !== 'web-3') await process.exited
   }
-  const summary = await eventually(
+  await eventually(
     () => statusOn(lb),
-    summary => summary?.title === 'Pool web has no server.',
+    summary => summary?.title === 'Pool web has no server.' && summary.detail.startsWith('web-3'),
   )
-  expect(summary?.detail).toMatch(/^web-3 /)
 })

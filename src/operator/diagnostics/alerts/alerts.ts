@@ -256,7 +256,9 @@ function outForMs({ about }: Alert): number {
   const { member, server, service, drain, facts } = about
   if (drain !== undefined) return facts.nowMs - Date.parse(drain.since)
   if (isOff(about)) return member?.statusAgeMs ?? Number.MAX_SAFE_INTEGER
-  if (member?.status === 'leaving' || server?.why === 'draining') return 0
+  // A service can be `stopping` for a minute before it leaves the traffic.
+  if (member?.status === 'leaving' || server?.why === 'draining' || service?.state === 'stopping')
+    return 0
   return server?.statusAgeMs ?? service?.stateAgeMs ?? (about.labeled ? Number.MAX_SAFE_INTEGER : 0)
 }
 

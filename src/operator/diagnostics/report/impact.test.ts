@@ -8,6 +8,7 @@ import {
   MEMBER,
   POOL,
   SERVER,
+  SERVICE,
 } from '../../../../test/support/sample-facts.ts'
 import { summaryLine } from '../../../cluster/api/index.ts'
 import type { Facts, RaisedAlert, ServerFacts } from '../alerts/facts.ts'
@@ -297,6 +298,17 @@ test('the cause of an empty pool is the server that has left it last', () => {
     servers: { 'web-1': out('a:1', 9_000), 'web-2': out('b:1', 1_000), 'web-3': out('c:1', 5_000) },
   })
   expect(detail()).toBe('Nothing listens on b:1.')
+})
+
+test('the last server is the cause of an empty pool, even if it has long waited to stop', () => {
+  const { after, detail } = balancer()
+  const members = [
+    { ...MEMBER, name: 'web-2', status: 'left', statusAgeMs: 59_000 },
+    { ...MEMBER, name: 'web-3', endpoints: [] },
+  ] as const
+  const services = [{ ...SERVICE, node: 'web-3', state: 'stopping', stateAgeMs: 60_000 }] as const
+  after(1, { facts: { members, services, servers: [], pools: [{ ...POOL, servers: 0, ready: 0 }] } })
+  expect(detail()).toMatch(/^web-3:/)
 })
 
 test('the end of a load test is no outage, and the silence of real visitors is `degraded`', () => {
