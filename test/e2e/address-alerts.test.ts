@@ -158,6 +158,14 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await tier.kill(first, 'keepalived', 'STOP')
   await untilSaid(first, /keepalived has failed on this balancer.*frozen/)
   const active = await tier.untilSteady()
+  // Any user can open this socket. In /proc/net/unix, it looks like that of HAProxy.
+  const name = JSON.stringify(`\0\n${active.agent.directory}/r/haproxy-master.sock`)
+  const code = `net.createServer().listen(${name}, () => console.log('listens'))`
+  const forger = tier.spawn([process.execPath, '-e', code], {}, active.host)
+  await eventually(
+    () => forger.output,
+    output => output.includes('listens'),
+  )
   await tier.kill(active, 'agent')
   await tier.kill(active, 'haproxy')
   await tier.untilActive(tier.address, active)

@@ -53,7 +53,7 @@ export async function shareAddresses(
   const { config, clock, serf, peers, supervisor, scope, components } = node
   const directory = join(config.run_dir, 'vip')
   if (balancing === undefined) {
-    await releaseLeftovers(directory, { clock, supervisor, haproxySocket: '' })
+    await releaseLeftovers(directory, { clock, supervisor })
     return undefined
   }
   const haproxy = await import('../../balancer/haproxy/index.ts')
@@ -69,7 +69,6 @@ export async function shareAddresses(
       supervisor,
       node: serf.local(),
       directory,
-      haproxySocket: sockets.master, // a template may lack the other one
       ring: {
         balancers: () => balancerStatesOf(serf),
         isJoining,

@@ -1,4 +1,5 @@
 /** Generates keepalived's configuration and the commands for nft. Pure. */
+import { type ProcessIdentity } from '../../base/tools/index.ts'
 import { isIpv6, type VipPlace } from './place.ts'
 import { FAULT } from './priority.ts'
 
@@ -78,6 +79,14 @@ global_defs {
   max_auto_priority -1
 }
 ${scriptText(settings)}${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
+}
+
+/**
+ * Returns a script that fails once a process has ended. HAProxy's sockets are no such sign: they are closed
+ * during a reload, and any user can put a socket with the same name into `/proc/net/unix`.
+ */
+export function checkText({ pid, startTime }: ProcessIdentity): string {
+  return `read -r stat </proc/${pid}/stat && set -f -- \${stat##*) } && [ "$1" != Z ] && [ "\${20}" = ${startTime} ]\n`
 }
 
 function scriptText({ haproxyCheck, user }: KeepalivedSettings): string {

@@ -16,17 +16,16 @@ import {
   systemProgram,
 } from '../../../base/tools/index.ts'
 import { makeServiceSpec, type ServiceStatus, type Supervisor } from '../../../host/supervisor/index.ts'
-import { type VrrpInstance, keepalivedText, nameOf, priorityText } from '../files.ts'
+import { type VrrpInstance, checkText, keepalivedText, nameOf, priorityText } from '../files.ts'
 import type { AddressFacts } from '../view.ts'
 import { writeNow } from './write-now.ts'
 
 export const OWNER = 'vip'
+const CHECK_FILE = 'check-haproxy.sh'
 
 export interface KeepalivedDeps {
   readonly clock: Clock
   readonly supervisor: Supervisor
-  /** The master socket of this node's HAProxy. */
-  readonly haproxySocket: string
 }
 
 /** The state of keepalived that is saved for the next agent, which cannot get it from keepalived. */
@@ -62,6 +61,8 @@ export class Keepalived {
   readonly #instanceJson = new Map<string, string>()
   readonly #startedAtMs: number
   readonly #haproxyCheck: string | undefined
+  /** The HAProxy that `CHECK_FILE` names. */
+  #checkedPid: number | undefined
   #fifo: Socket | undefined
   #isSupervised = false
 
@@ -75,7 +76,7 @@ export class Keepalived {
     this.memory = saved ?? { text: '', interfaces: {}, instances: {} }
     this.#deps = deps
     this.#onChange = onChange
-    this.#haproxyCheck = checkOf(deps.haproxySocket)
+    this.#haproxyCheck = commandFor(this.#path(CHECK_FILE))
     this.#startedAtMs = deps.clock.nowMs()
   }
 
@@ -135,6 +136,7 @@ export class Keepalived {
    */
   async configure(instances: readonly VrrpInstance[], intervalMs: number): Promise<void> {
     if (instances.length === 0) return this.#isSupervised ? await this.stop() : undefined
+    this.#followHaproxy()
     const text = keepalivedText({
       directory: this.#directory,
       user: userInfo().username,
@@ -203,6 +205,14 @@ export class Keepalived {
 
   #path(name: string): string {
     return join(this.#directory, name)
+  }
+
+  #followHaproxy(): void {
+    const pid = this.#deps.supervisor.services().find(({ owner }) => owner === 'balancer')?.pid
+    if (pid === this.#checkedPid && existsSync(this.#path(CHECK_FILE))) return
+    const identity = identify(pid ?? 0)
+    if (identity !== undefined) writeNow(this.#path(CHECK_FILE), checkText(identity))
+    this.#checkedPid = pid
   }
 
   #noteInForce(text: string, instances: readonly VrrpInstance[]): void {
@@ -287,14 +297,11 @@ export class Keepalived {
 }
 
 /**
- * Returns the `grep` command with which keepalived checks that HAProxy runs.
- * @returns undefined if root does not own `grep`, as in a user namespace. keepalived would refuse to run
- * it
+ * Returns the command with which keepalived runs a script.
+ * @returns undefined if root does not own `sh`, as in a user namespace. keepalived would refuse to run it
  */
-function checkOf(haproxySocket: string): string | undefined {
-  const grep = systemProgram('grep')
-  const isRoots = statSync(grep, { throwIfNoEntry: false })?.uid === 0
-  return isRoots ? `${grep} -q '^[0-9a-fA-F: ]*${haproxySocket}' /proc/net/unix` : undefined
+function commandFor(script: string): string | undefined {
+  return statSync('/bin/sh').uid === 0 ? `/bin/sh '${script}'` : undefined
 }
 
 /**
