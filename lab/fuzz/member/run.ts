@@ -163,14 +163,18 @@ async function recover(
     )
   const { members } = await apiRequest(lb.socket, 'GET /v1/members')
   if (members.length !== NAMES.length) throw new Error(`${members.length} members remain`)
+  // The replicas that the thief has asked for fill the hosts until they have stopped.
+  const untilSettled = () =>
+    eventually(
+      async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
+      ({ servers, scale }) =>
+        servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
+    )
+  say(await tier.ask(lb, 'scale', 'web'))
+  await untilSettled()
   await tier.ask(lb, 'drain', 'web-2')
   await tier.ask(lb, 'drain', '--undo', 'web-2')
-  // A deploy fails if its first new replica is one too many. So the replicas that the thief has asked for must be gone.
-  await eventually(
-    async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
-    ({ servers, scale }) =>
-      servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
-  )
+  await untilSettled() // a deploy fails if its first new replica is one too many
   await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
   say('after the guide for a theft: doctor passes on each host, and a drain and a deploy work')
 }
