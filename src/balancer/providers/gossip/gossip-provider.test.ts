@@ -66,7 +66,7 @@ test('members that are invented at many addresses take no room from a later host
     status: 'alive',
     tags: { 'pool.web': ports },
   })
-  const invented = Array.from({ length: 100 }, (_, n) => memberAt(`10.0.1.${n}`, `x${n}`, '1-512'))
+  const invented = Array.from({ length: 100 }, (_, n) => memberAt(`10.0.1.${n}`, `x${n}`, '1-128'))
   const members = [memberAt('10.0.0.1', 'lb', ''), ...invented, memberAt('10.0.1.0', 'web-2', '3000')]
   const onChange = () => () => undefined
   const serf = { members: () => members, local: () => members[0], onChange, onEvent: onChange }
@@ -78,6 +78,6 @@ test('members that are invented at many addresses take no room from a later host
     { ...deps, serf, memberlist, completeDeploys: { numberOf: () => 0, onChange } } as never,
     scope,
   )
-  expect(provider.list().servers).toHaveLength(1_024)
+  expect(provider.list().servers).toHaveLength(256)
   await until(() => provider.list().servers.some(({ name }) => name === 'web-2'))
 })

@@ -29,7 +29,7 @@ interface GossipDeps {
 }
 
 const CAUSES_MAX = 32
-const UNCONFIRMED_SERVERS_MAX = 1_024
+const UNCONFIRMED_SERVERS_MAX = 256
 
 /** Lists the servers that members announce in their tags. The servers of a failed member stay in the list. */
 export class GossipProvider implements Provider {
