@@ -2,7 +2,7 @@
 # sh test/slow/haproxy-matrix.sh [--template slots|named] [suite…]        (npm run test:slow -- haproxy-matrix)
 #
 # The balancer's tests and the demo's act table on the HAProxy of other Debian releases: 3.0 of Debian 13 (trixie) and 3.2
-# of unstable (sid) unless suites are named; `host` is the one installed here. Each comes in a root of its own, made by
+# of unstable (sid) unless suites are named; `host` is the first in PATH, such as a 2.8. Each comes in a root of its own, made by
 # debootstrap and kept in node_modules/.cache/haproxy; to have the newest of sid, remove it there. Once it is made, nothing
 # in it is run but HAProxy, on the libraries there: files, addresses and processes are the host's. Needs to be root
 # while a root is missing. Exit code 0: every suite passed its tests, with lost = 0 and doubled = 0.
