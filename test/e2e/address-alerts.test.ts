@@ -171,6 +171,20 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await tier.untilActive(tier.address, active)
 })
 
+test('a handover moves no address, even if the old agent still waits for a log server', async () => {
+  const settings = (tier: AddressTier) => ({ log: { ship: { syslog: `relp://${tier.ip(99)}` } } })
+  await using tier = await AddressTier.start({ settings })
+  const active = await tier.untilSteady()
+  const movesBefore = tier.moves.length
+  for (let round = 0; round < 3; round++) {
+    await tier.kill(active, 'agent', 'USR2')
+    await active.agent.process.exited
+    active.agent = tier.startAgain(active.name, active.host)
+    await tier.untilSteady()
+  }
+  expect(tier.moves).toHaveLength(movesBefore)
+})
+
 test('a connection survives new agents, a flushed firewall and SYN cookies, and a move to a third balancer waits for it', async () => {
   await using tier = await AddressTier.start({ balancers: 3 })
   const first = await tier.untilSteady()

@@ -621,6 +621,7 @@ test('detached services keep running, and the next agent adopts them without los
   const before = await linesUntil(first, 'line 20')
   const pid = first.services()[0]?.pid
   await first.detach()
+  expect(first.services()).toMatchObject([{ pid }])
   const second = await supervise({ ...sleeper, command: COUNT })
   const after = await linesUntil(second, `line ${before.length + 30}`)
   expect(second.services()[0]).toMatchObject({

@@ -122,6 +122,8 @@ export class Supervisor implements AsyncDisposable {
   #isChangeBlocked = false
   #closing: Promise<void> | undefined
   #isClosed = false
+  /** The services at the time of `detach`. */
+  #leftRunning: ServiceStatus[] | undefined
   #cleanup: Timer | undefined
   /** Outdated services whose next instance has no image. The next try follows soon. */
   readonly #withoutImage = new Set<Service>()
@@ -142,7 +144,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   services(): ServiceStatus[] {
-    return [...this.#services.values()].map(service => service.status)
+    return this.#leftRunning ?? [...this.#services.values()].map(service => service.status)
   }
 
   /**
@@ -420,8 +422,12 @@ export class Supervisor implements AsyncDisposable {
     return this.#closing
   }
 
-  /** Ends the supervisor. The services keep running for the next agent. */
+  /**
+   * Ends the supervisor. The services keep running for the next agent, so `services` still lists them.
+   * Other parts end later, and must not act as if the services had ended.
+   */
   detach(): Promise<void> {
+    this.#leftRunning = this.services()
     this.#closing ??= this.#close({ remove: false })
     return this.#closing
   }
