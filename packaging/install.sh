@@ -8,9 +8,13 @@ cd "$(dirname "$0")/.."
 folder=$PWD
 trap 'rm -rf "$folder"' EXIT
 trap '' HUP PIPE # dpkg must not end in the middle
-umask 022
 version=$1
 shift
+
+# One installation runs at a time. So another folder with a package in it is from a power cut, and an old one from a lost connection.
+umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
+find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' ! -samefile . \
+  \( -mmin +60 -o -exec test -d {}/root \; \) -exec rm -rf {} +
 
 if [ "$version" != - ]; then
   lib=root/usr/lib/muster
@@ -37,8 +41,10 @@ fi
 
 # A new machine often runs apt by itself, and has no lists of packages yet. needrestart must not restart the agent.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null; }
+apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
 apt_get install "$@" || {
+  dpkg --force-confold --configure -a </dev/null 9>&- || : # apt demands this after a power cut
+  apt_get install "$@" && exit
   for _ in 1 2 3 4 5 6; do ! apt_get update || break; sleep 5; done
   apt_get install "$@"
 }

@@ -66,6 +66,7 @@ echo "processor $(dpkg --print-architecture)"
 echo "free $(df -Pk /var/lib | awk 'END { print $4 }')"
 echo "node $(/usr/lib/muster/node --version)"
 [ ! -d /run/systemd/system ] || echo systemd
+case $(dpkg-query -W -f '\${db:Status-Status}' muster) in half-* | unpacked) echo interrupted && echo package:muster ;; esac
 [ ! -e /etc/muster/muster.yaml ] || echo configured
 for name in muster ${Object.keys(PROGRAMS).join(' ')}; do ! command -v $name >/dev/null || echo "program:$name"; done
 dpkg-query -W -f '\${db:Status-Status} \${Package} \${Provides}\\n' | grep ^installed | tr -d , | tr ' ' '\\n' | sort -u |
@@ -125,8 +126,8 @@ export function problemsOf(host: FoundHost, isBalancer: boolean, site: Site): st
   return problems
 }
 
-export function needsMuster({ muster }: FoundHost): boolean {
-  return muster?.digest !== ownDigest()
+export function needsMuster({ muster, facts }: FoundHost): boolean {
+  return muster?.digest !== ownDigest() || 'interrupted' in facts
 }
 
 export function missingPackages(
@@ -166,10 +167,15 @@ export async function install(
       ...options,
       input: createReadStream(await archive),
     })
-  await unpack(once('muster', () => packMuster(work)))
   const processor = PROCESSORS[facts['processor'] ?? ''] ?? ''
-  if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
-    await unpack(once(processor, () => fetchNode(processor, work)))
+  try {
+    await unpack(once('muster', () => packMuster(work)))
+    if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
+      await unpack(once(processor, () => fetchNode(processor, work)))
+  } catch (failure) {
+    await connection.run(['rm', '-rf', folder]).catch(() => undefined) // or else a later install.sh does it
+    throw failure
+  }
   const what = needsMuster(host) ? VERSION : '-'
   await connection.run(['sh', `${folder}/packaging/install.sh`, what, ...packages], {
     ...options,

@@ -96,7 +96,11 @@ a second line"
   sed -i 's/^  hosts: .*/  hosts: [lb-1, web-1, web-2]/' muster.yaml
   under_load 'a third host' 0 5
   echo "// another build, for $application" >>~/muster/dist/main.js
+  # web-2 is as after a power cut in its last upgrade.
+  ssh web-2 "sudo sed -i '/^Package: muster$/ { n; s/ok installed/reinstreq half-installed/ }' /var/lib/dpkg/status
+    sudo touch /var/lib/dpkg/updates/0000; sudo mkdir -p /var/tmp/muster.before/root"
   under_load 'another build of Muster' 0 5
+  ssh web-2 'test ! -e /var/tmp/muster.before' || fail 'the files of an earlier upgrade are STILL there'
   for host in lb-1 web-1 web-2; do
     ssh $host cat /usr/lib/muster/dist/main.js | cmp - ~/muster/dist/main.js || fail "$host has NOT the new Muster"
   done
