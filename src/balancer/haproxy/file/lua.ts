@@ -139,17 +139,18 @@ local function watch(txn, repeats_max)
   if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the request queue's
   if status then return url and clear_suspect(txn, url) end
   local since_ms = txn:get_var('txn.muster_since')
+  local date_ms = txn.f:date() * 1000 + txn.f:date_us() // 1000 -- the clock of the rules. After a step of the system's clock, \`now_ms\` differs
   local is_upload = txn:get_var('txn.muster_upload')
   local timeout_ms = txn.f:cur_server_timeout()
   local has_error = (txn.f:bc_err() or 0) ~= 0
   if txn.res:may_recv() and not has_error then
     if since_ms then return end -- something has come that is no valid answer
-    txn:set_var('txn.muster_since', now_ms())
+    txn:set_var('txn.muster_since', date_ms)
     act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
     return act.YIELD
   end
   if not txn.req:may_recv() and not txn.req:full() then return end -- the client has left
-  if since_ms and now_ms() - since_ms > timeout_ms - 20 then
+  if since_ms and date_ms - since_ms > timeout_ms - 20 then
     return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
   end
   if url == nil then return answer(txn, 502) end -- never repeated
