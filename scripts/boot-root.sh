@@ -4,6 +4,7 @@
 # Boots the Debian system in the directory ROOT, and runs a command in it. The directory FILES is /mnt there. The system has a
 # small disk, and no network but its loopback. With BOOT_NETWORK=own it has the network of the caller. With BOOT_CONTAINERS=yes
 # it can run Docker. At the end, also when this is killed, its processes are gone, and ROOT is as it was. Needs to be root.
+# BOOT_KEEP names a directory that keeps what the system writes, for its next boot.
 set -eu
 
 if [ -z "${BOOT_DISK:-}" ]; then
@@ -41,8 +42,9 @@ if [ "${BOOT_CONTAINERS:-}" = yes ]; then
 fi
 
 mount -t tmpfs -o size=$size tmpfs "$BOOT_DISK"
-mkdir "$BOOT_DISK/upper" "$BOOT_DISK/work" "$BOOT_DISK/root"
-mount -t overlay -o "lowerdir=$root,upperdir=$BOOT_DISK/upper,workdir=$BOOT_DISK/work" overlay "$BOOT_DISK/root"
+written=${BOOT_KEEP:-$BOOT_DISK}
+mkdir -p "$written/upper" "$written/work" "$BOOT_DISK/root"
+mount -t overlay -o "lowerdir=$root,upperdir=$written/upper,workdir=$written/work" overlay "$BOOT_DISK/root"
 # In a control group that is also another system's, systemd would count that one's processes as its own.
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
   [ -e "$hierarchy/cgroup.procs" ] || continue

@@ -8,12 +8,6 @@
 set -eu
 cd "$(dirname "$0")/../.."
 
-# The laptop has no network outside, so its cache gets the hosts' Node here.
-node=node-linux-$(node -p process.arch)
-version=$(node -p 'require("./packaging/node.json").version')
-archive=$PWD/node_modules/.cache/$node-$version.tgz
-[ -e "$archive" ] || (mkdir -p "${archive%/*}" && cd "${archive%/*}" && npm pack --silent "$node@$version" >/dev/null)
-
 script=test:package
 downloads="openssh-server sudo rsync docker.io nodejs gunicorn python3-django python3-psycopg2 postgresql ${DOWNLOADS:-}"
 export BOOT_CONTAINERS=yes
@@ -33,7 +27,7 @@ chmod 755 "$SITE_FILES"
 { echo "ada:x:4321:4321::$home:/bin/sh" && cat /etc/passwd; } >"$SITE_FILES/passwd"
 mount --bind "$SITE_FILES/passwd" /etc/passwd
 mkdir -p "$home/.ssh" "$home/.cache/muster" "$home/muster"
-cp "$archive" "$home/.cache/muster"
+cp "$SITE_NODE" "$home/.cache/muster"
 cp -r bin dist packaging examples package.json test/package/deploy lab/harness/shop-app.cjs "$home/muster"
 ssh-keygen -q -t ed25519 -N '' -f "$home/.ssh/id_ed25519"
 printf '[user]\nname = Ada\nemail = ada@example.org\n[init]\ndefaultBranch = main\n' >"$home/.gitconfig"

@@ -18,7 +18,13 @@ if [ -z "${SITE_FILES:-}" ]; then
   say 'making the package'
   DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$SITE_FILES" "$(dpkg --print-architecture)" >/dev/null
   mv "$SITE_FILES"/*.deb "$SITE_FILES/muster.deb"
+  # A laptop in here has no network outside, so it gets the hosts' Node from this cache.
+  node=node-linux-$(node -p process.arch)
+  version=$(node -p 'require("./packaging/node.json").version')
+  export SITE_NODE="$PWD/node_modules/.cache/$node-$version.tgz"
+  [ -e "$SITE_NODE" ] || (cd node_modules/.cache && npm pack --silent "$node@$version" >/dev/null)
   need_root bookworm
+  exec 8>"$cache/lock" && flock 8 # another run may use apt in this root
   # The machines have no network outside, so apt gets here what it will install there.
   cp "$SITE_FILES/muster.deb" "$cache/bookworm/tmp"
   for packages in /tmp/muster.deb "$downloads"; do
@@ -27,6 +33,7 @@ if [ -z "${SITE_FILES:-}" ]; then
     } || { cat "$SITE_FILES/log" >&2 && exit 1; }
   done
   rm "$cache/bookworm/tmp/muster.deb"
+  exec 8>&-
   export SITE_FILES SITE_ROOT="$cache/bookworm"
   # All that follows ends with the first process of these namespaces.
   unshare -m -n -p -f --kill-child=KILL --mount-proc sh "$0" "$@"
@@ -77,8 +84,8 @@ type_on() { # type_on NAME COMMAND: prints the command and its output, as a term
   "$on" "$1" "$2" 2>&1 | tee "$SITE_FILES/output" | grep -vE '^(Get|Selecting|Preparing|\(Reading|debconf|Unpacking|Setting|Processing|Created)' || :
 }
 
-# Pebble plays Let's Encrypt. It has that name on the balancer, and the balancer trusts it. In DNS, all names point to lb-1.
-start_authority() {
+# Pebble plays Let's Encrypt. In DNS, all names point to 10.0.0.1.
+serve_authority() {
   authority=acme-v02.api.letsencrypt.org
   openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=pebble -addext subjectAltName=DNS:$authority \
     -keyout "$SITE_FILES/pebble.key" -out "$SITE_FILES/pebble.crt" 2>/dev/null
@@ -100,6 +107,11 @@ listen authority
   server pebble 10.0.0.100:14000 ssl verify none
 END
   haproxy -q -D -f "$SITE_FILES/pebble.cfg"
+}
+
+# Pebble has the name of Let's Encrypt on lb-1, and lb-1 trusts it.
+start_authority() {
+  serve_authority
   "$on" lb-1 "echo 10.0.0.100 $authority >>/etc/hosts; cp --remove-destination /mnt/resolv.conf /etc
     systemctl set-environment NODE_EXTRA_CA_CERTS=/mnt/pebble.crt"
 }

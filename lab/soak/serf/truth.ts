@@ -1,4 +1,4 @@
-import type { MemberRow } from '../harness/members.ts'
+import type { MemberRow } from '../../harness/members.ts'
 import type { Condition, Host, SoakRing } from './ring.ts'
 
 /** The status that everybody who can be reached has to report for a host in this condition. */

@@ -1,4 +1,4 @@
-import type { Random } from '../../src/base/tools/index.ts'
+import type { Random } from '../../../src/base/tools/index.ts'
 import { type Host, newKey, type SoakRing } from './ring.ts'
 
 /** Something that happens to the ring, and how it ends. */

@@ -2,11 +2,11 @@
 import { randomBytes } from 'node:crypto'
 import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Hosts } from '../harness/hosts.ts'
-import { programPath } from '../harness/programs.ts'
-import { type MemberRow } from '../harness/members.ts'
-import { Tier } from '../harness/tier.ts'
-import { eventually } from '../harness/wait.ts'
+import { Hosts } from '../../harness/hosts.ts'
+import { programPath } from '../../harness/programs.ts'
+import { type MemberRow } from '../../harness/members.ts'
+import { Tier } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
 
 export type Make = 'serf' | 'muster'
 /** The condition of a host, as whoever caused it knows. */

@@ -1,0 +1,28 @@
+/**
+ * The application of the soak: `node app.cjs APPLICATION web|jobs`. The file `version` says how it behaves.
+ * After SIGUSR2 it hangs, as if its database did: it takes requests, and answers only its health check.
+ */
+const { openSync, readFileSync, writeSync } = require('node:fs')
+const { createServer } = require('node:http')
+const { hostname } = require('node:os')
+
+const WORK_MS = 100
+const version = readFileSync('version', 'utf8')
+if (version.endsWith('crash')) throw new Error('this version does not start')
+
+if (process.argv[3] === 'jobs') setInterval(() => console.log('a job is done'), 5_000)
+else {
+  const ledger = openSync('/mnt/ledger', 'a')
+  let hangs = false
+  process.on('SIGUSR2', () => (hangs = true))
+  const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
+    const id = request.url.slice(1)
+    if (id === '') return void response.end()
+    writeSync(ledger, `${JSON.stringify({ id, host: hostname(), pid: process.pid, version })}\n`)
+    console.log(`working on /${id}`)
+    if (version.endsWith('errors')) response.statusCode = 500
+    if (!hangs) setTimeout(() => response.end(id), WORK_MS)
+  })
+  server.listen(Number(process.env.PORT))
+  process.once('SIGTERM', () => server.close())
+}

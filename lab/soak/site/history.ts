@@ -1,0 +1,100 @@
+/** What a soak records. All times are ms of the soak's own clock, which does not jump. */
+
+export interface Span {
+  readonly startMs: number
+  readonly endMs: number
+}
+
+/** A request, as its visitor saw it. */
+export interface Request extends Span {
+  readonly id: string
+  readonly application: string
+  readonly method: 'GET' | 'POST'
+  /** The time at which its connection was opened. */
+  readonly openedMs: number
+  /** The balancer that had the shared address at that time. */
+  readonly balancer: string | undefined
+  /** The status of a complete answer, or the error of the connection. 0: the answer to another request. */
+  readonly result: number | string
+}
+
+/** A request, as the application saw it. The application writes this outside of its host. */
+export interface Execution {
+  readonly id: string
+  readonly host: string
+  readonly pid: number
+  readonly version: string
+}
+
+/** A fault, or an operator's command. */
+export interface Act extends Span {
+  readonly kind:
+    | 'power-cut'
+    | 'split'
+    | 'freeze'
+    | 'packet-loss'
+    | 'hang'
+    | 'surge'
+    | 'full-disk'
+    | 'clock-jump'
+    | 'deploy'
+    | 'upgrade'
+    | 'key-change'
+  /** The hosts that it hits. For a deploy: those that it has skipped. */
+  readonly hosts: readonly string[]
+  readonly application?: string
+  /** `7` is good. `7-crash` does not start, and `7-errors` answers 500. */
+  readonly version?: string
+  /** The replica that hangs. */
+  readonly pid?: number
+  /** The exit status of a command. */
+  readonly status?: number
+}
+
+/** A record in the log server's file. */
+export interface LogRecord {
+  /** By the clock of its host. */
+  readonly atMs: number
+  readonly host: string
+  readonly dataset: string
+  /** The request that it is about. */
+  readonly id: string | undefined
+  /** In the access log: the host of the last server that was tried. */
+  readonly server: string | undefined
+}
+
+export interface Usage {
+  readonly host: string
+  /** Of the agent. */
+  readonly memoryMib: number
+  readonly descriptors: number
+  /** Muster's folders and the temporary ones, without logs, which grow up to their limits. */
+  readonly diskMib: number
+}
+
+/** A host after the faults. All but `doctor` comes from the kernel and the disk. */
+export interface HostState {
+  readonly name: string
+  readonly holdsAddress: boolean
+  readonly replicas: readonly { application: string; service: string; version: string }[]
+  /** The output of `muster doctor`, if it has failed. */
+  readonly doctor: string | undefined
+  /** The other processes of Muster's unit, the nft tables, and the temporary files. */
+  readonly inventory: readonly string[]
+}
+
+export interface History {
+  readonly balancers: readonly string[]
+  readonly services: readonly { application: string; service: string; replicas: number }[]
+  readonly requests: Request[]
+  readonly acts: Act[]
+  /** The times at which the visitors have learned of a new holder of the shared address. */
+  readonly moves: { atMs: number; balancer: string }[]
+  readonly statuses: { atMs: number; balancer: string; status: string }[]
+  /** In the order of time. */
+  readonly usage: Usage[]
+  executions: readonly Execution[]
+  logs: readonly LogRecord[]
+  before: readonly HostState[]
+  after: readonly HostState[]
+}

@@ -1,0 +1,97 @@
+import { expect, test } from 'vitest'
+import type { Act, History, HostState, Request } from './history.ts'
+import { judge } from './judge.ts'
+
+const REQUEST: Request = {
+  id: 'r1',
+  application: 'shop',
+  method: 'POST',
+  openedMs: 60_000,
+  startMs: 60_000,
+  endMs: 64_000,
+  balancer: 'lb-1',
+  result: 200,
+}
+const RUN = { id: 'r1', host: 'web-1', pid: 7, version: '1' }
+const REPLICA = { application: 'shop', service: 'web', version: '1' }
+const LB: HostState = {
+  name: 'lb-1',
+  holdsAddress: true,
+  replicas: [],
+  doctor: undefined,
+  inventory: ['haproxy'],
+}
+const WEB = { ...LB, name: 'web-1', holdsAddress: false, replicas: [REPLICA] }
+const HOSTS = [LB, WEB, { ...WEB, name: 'web-2' }]
+const DEPLOY: Act = {
+  kind: 'deploy',
+  hosts: [],
+  application: 'shop',
+  version: '1',
+  startMs: 0,
+  endMs: 1,
+  status: 0,
+}
+const usageOf = (...sizes: number[]) =>
+  HOSTS.flatMap(({ name }) =>
+    sizes.map(memoryMib => ({ host: name, memoryMib, descriptors: 30, diskMib: 1 })),
+  )
+const GOOD: History = {
+  balancers: ['lb-1'],
+  services: [{ ...REPLICA, replicas: 2 }],
+  requests: [REQUEST],
+  executions: [RUN],
+  logs: ['service', 'access'].map(dataset => ({
+    atMs: 0,
+    host: 'web-1',
+    dataset,
+    id: 'r1',
+    server: undefined,
+  })),
+  acts: [DEPLOY],
+  moves: [],
+  statuses: [],
+  usage: usageOf(70, 90, 90),
+  before: HOSTS,
+  after: HOSTS,
+}
+
+const failure = (request: Partial<Request>, fault: Partial<Act> = {}): Partial<History> => ({
+  requests: [{ ...REQUEST, result: 502, ...request }],
+  acts: [DEPLOY, { kind: 'power-cut', hosts: ['web-1'], startMs: 60_050, endMs: 90_000, ...fault }],
+})
+const ending = (...changes: Partial<HostState>[]) => ({
+  after: HOSTS.map((host, index) => ({ ...host, ...changes[index] })),
+})
+
+test.each<[string, Partial<History>]>([
+  ['a run without a fault', {}],
+  ['a POST that was open at a power cut', failure({})],
+  ['a 504 from a frozen host', failure({ method: 'GET', result: 504 }, { kind: 'freeze' })],
+  ['a connection to a balancer without power', failure({ result: 'ECONNRESET' }, { hosts: ['lb-1'] })],
+])('the judge accepts %s', (_, change) => {
+  expect(judge({ ...GOOD, ...change }).violations).toEqual([])
+})
+
+test.each<[string, Partial<History>, string]>([
+  ['a GET that fails at a power cut', failure({ method: 'GET' }), 'lost'],
+  ['a failure on another host than the fault', failure({}, { hosts: ['web-2'] }), 'lost'],
+  ['a failure long after the power cut', failure({}, { startMs: 10_000 }), 'lost'],
+  ['a broken connection to a healthy balancer', failure({ result: 'ECONNRESET' }), 'lost'],
+  ['a POST that ran twice', { executions: [RUN, RUN] }, 'twice'],
+  [
+    '`ok` after a failure',
+    { ...failure({}), statuses: [{ atMs: 69_000, balancer: 'lb-1', status: 'ok' }] },
+    'status was ok',
+  ],
+  ['a missing log line', { logs: GOOD.logs.slice(1) }, 'missing'],
+  ['two holders', ending({}, { holdsAddress: true }), '2 holders'],
+  ['two versions', ending({}, { replicas: [{ ...REPLICA, version: '2' }] }), 'runs 2 and 1'],
+  ['a deploy that has changed nothing', { acts: [DEPLOY, { ...DEPLOY, version: '2' }] }, 'runs 1'],
+  ['an uneven spread', ending({}, { replicas: [] }, { replicas: [REPLICA, REPLICA] }), '0+2'],
+  ['an alert', ending({ doctor: 'the disk is full' }), 'doctor'],
+  ['an old process', ending({ inventory: ['haproxy', 'haproxy'] }), 'left over'],
+  ['a leak', { usage: usageOf(70, 100, 130) }, 'not flat'],
+])('the judge refuses %s', (_, change, words) => {
+  expect(judge({ ...GOOD, ...change }).violations[0]).toContain(words)
+})

@@ -1,0 +1,224 @@
+/** Checks a recorded history against Muster's promises, as Jepsen's checkers do. Pure. It shares no code with the agent. */
+import type { Act, Execution, History, Request, Span } from './history.ts'
+
+/** A lost host can get new requests for this long. */
+const DETECTION_MS = 15_000
+/** After this time, the other balancer has the address. */
+const FAILOVER_MS = 3_000
+/** The status is about the last 10 s, and a balancer needs up to 3 s to count a request. */
+const STATUS_WINDOW_MS = { min: 3_000, max: 8_000 }
+/** A power cut can cost the log lines of this time. */
+const UNSYNCED_MS = 5_000
+/** The median of the last third of the run may exceed that of the middle third by this much. */
+const GROWTH_MAX = { memoryMib: 20, descriptors: 15, diskMib: 5 } as const
+const CUTS: readonly Act['kind'][] = ['power-cut', 'split', 'freeze']
+
+export interface Verdict {
+  /** Each broken promise, in words. */
+  readonly violations: string[]
+  /** The number of failed requests for each exception. */
+  readonly explained: Record<string, number>
+}
+
+export function judge(history: History): Verdict {
+  const [executions, logs] = [byId(history.executions), byId(history.logs)]
+  const explained: Record<string, number> = {}
+  const violations: string[] = []
+  for (const request of history.requests) {
+    const [runs, records] = [executions.get(request.id) ?? [], logs.get(request.id) ?? []]
+    const object = (text: string) => violations.push(`${text}: ${describe(request, runs)}`)
+    if (request.method === 'POST' && runs.length > 1) object('a POST ran twice')
+    if (request.result !== 200) {
+      const server = records.find(({ dataset }) => dataset === 'access')?.server
+      const exception = exceptionFor(request, runs, server, history)
+      if (exception === undefined) object('a request was lost')
+      else explained[exception] = (explained[exception] ?? 0) + 1
+      if (wasCalledOk(request, history)) object('the status was ok after a failure')
+      continue
+    }
+    if (runs.length === 0) object('an answer came from no application')
+    const writers = { service: runs.at(-1)?.host, access: request.balancer }
+    for (const [dataset, host = ''] of Object.entries(writers))
+      if (!records.some(record => record.dataset === dataset) && !mayLackLine(request, host, history))
+        object(`a line of the ${dataset} log is missing`)
+  }
+  violations.push(...checkCommands(history), ...checkEnd(history), ...checkUsage(history))
+  return { violations, explained }
+}
+
+/** Checks the hosts after the faults. @returns the violations */
+export function checkEnd(history: History): string[] {
+  const { before, after, balancers, services } = history
+  const violations: string[] = []
+  const holders = after.filter(({ holdsAddress }) => holdsAddress).length
+  if (holders !== 1) violations.push(`the address has ${holders} holders`)
+  for (const { application, service, replicas } of services) {
+    const isOwn = (replica: { application: string; service: string }) =>
+      replica.application === application && replica.service === service
+    const hosts = after.filter(({ name }) => !balancers.includes(name))
+    const counts = hosts.map(host => host.replicas.filter(isOwn).length)
+    const total = counts.reduce((sum, count) => sum + count, 0)
+    if (total !== replicas || Math.max(...counts) - Math.min(...counts) > 1)
+      violations.push(
+        `not ${replicas} replicas, evenly spread: ${application} ${service} has ${counts.join('+')}`,
+      )
+  }
+  for (const application of new Set(services.map(service => service.application))) {
+    const replicas = after
+      .flatMap(host => host.replicas)
+      .filter(replica => replica.application === application)
+    const versions = [...new Set(replicas.map(({ version }) => version))]
+    if (versions.length !== 1 || !possibleVersions(application, history).includes(versions[0]))
+      violations.push(`not the one deployed version: ${application} runs ${versions.join(' and ')}`)
+  }
+  for (const { name, doctor, inventory } of after) {
+    if (doctor !== undefined) violations.push(`doctor fails: on ${name}: ${doctor}`)
+    const usual = before.find(host => host.name === name)?.inventory ?? []
+    const count = (items: readonly string[], item: string) =>
+      items.filter(other => other === item).length
+    for (const item of new Set(inventory))
+      if (count(inventory, item) > count(usual, item)) violations.push(`left over: on ${name}: ${item}`)
+  }
+  return violations
+}
+
+/**
+ * Finds the exception to "no request is lost" that explains a failed request.
+ * @param server the host of the last attempt, from the access log. A frozen host records no execution
+ */
+function exceptionFor(
+  request: Request,
+  runs: readonly Execution[],
+  server: string | undefined,
+  history: History,
+): string | undefined {
+  const { result, method } = request
+  if (typeof result === 'string')
+    return hasLostBalancer(request, history)
+      ? 'its connection was open on a balancer that failed'
+      : undefined
+  const acts = history.acts.filter(act => overlap(act, request))
+  const version = runs.at(-1)?.version
+  if (result === 500 && acts.some(act => act.kind === 'deploy' && act.version === version))
+    return 'a bad version answered during its deploy'
+  const hosts = [server, ...runs.map(({ host }) => host)].filter(host => host !== undefined)
+  const isHit = (act: Act) =>
+    act.kind === 'hang'
+      ? runs.some(({ host, pid }) => act.hosts.includes(host) && pid === act.pid)
+      : request.startMs < act.startMs + DETECTION_MS &&
+        hosts.some(host => separates(act, host, request.balancer ?? ''))
+  const hits = acts.filter(isHit)
+  if (result === 504 && hits.some(({ kind }) => kind === 'hang' || kind === 'freeze'))
+    return 'a frozen or hung server had taken it'
+  if (result !== 502 && result !== 504) return undefined
+  if (method === 'POST' && hits.length > 0) return 'a POST was open on a server that failed'
+  return hits.length > 1 ? 'two servers failed under one GET' : undefined
+}
+
+function separates({ kind, hosts }: Act, server: string, balancer: string): boolean {
+  return CUTS.includes(kind) && hosts.includes(server) !== hosts.includes(balancer)
+}
+
+/** True if the connection was open when its balancer failed, or when a fault of a balancer moved the address. */
+function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: History): boolean {
+  const wasOpenAt = (atMs: number) => openedMs <= atMs + FAILOVER_MS && atMs <= endMs + FAILOVER_MS
+  return history.acts
+    .filter(
+      ({ kind, hosts }) => CUTS.includes(kind) && hosts.some(host => history.balancers.includes(host)),
+    )
+    .some(
+      act =>
+        (act.kind !== 'split' && act.hosts.includes(balancer) && wasOpenAt(act.startMs)) ||
+        history.moves.some(
+          ({ atMs }) => atMs >= act.startMs && atMs <= act.endMs + FAILOVER_MS && wasOpenAt(atMs),
+        ),
+    )
+}
+
+/** True if a balancer has answered with 5xx, and has then said `ok`. */
+function wasCalledOk({ result, endMs, balancer }: Request, { statuses }: History): boolean {
+  const { min, max } = STATUS_WINDOW_MS
+  const said = statuses.filter(
+    said => said.balancer === balancer && said.atMs > endMs + min && said.atMs < endMs + max,
+  )
+  return typeof result === 'number' && said.some(({ status }) => status === 'ok')
+}
+
+/** True if the host lost power just then, or if its disk was full, and it has reported a gap since. */
+function mayLackLine(request: Request, host: string, { acts, logs }: History): boolean {
+  const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
+  if (acts.some(act => act.kind === 'power-cut' && act.hosts.includes(host) && isNear(act))) return true
+  return (
+    acts.some(
+      act => act.kind === 'full-disk' && act.hosts.includes(host) && act.endMs > request.startMs,
+    ) &&
+    logs.some(
+      record => record.dataset === 'gap' && record.host === host && record.atMs > request.startMs,
+    )
+  )
+}
+
+/** A command may fail during a fault. Without one, it must work. And a bad version is never complete. */
+function checkCommands({ acts }: History): string[] {
+  const faults = acts.filter(
+    ({ status, kind }) => status === undefined && kind !== 'surge' && kind !== 'clock-jump',
+  )
+  return acts.flatMap(act => {
+    const { kind, status, version = '', startMs, endMs } = act
+    const what = `${kind} ${version} at ${timeOf(startMs)}`
+    if (status === undefined) return []
+    if (version.includes('-')) return status === 0 ? `a bad version was accepted: ${what}` : []
+    const isDisturbed = faults.some(fault =>
+      overlap(fault, { startMs: startMs - 2 * DETECTION_MS, endMs }),
+    )
+    return status === 0 || isDisturbed ? [] : `a command failed without a fault: ${what}`
+  })
+}
+
+/** Returns the version of the last deploy that said that it worked. A later good one may have worked, too. */
+function possibleVersions(application: string, { acts }: History): (string | undefined)[] {
+  const deploys = acts.filter(
+    act => act.application === application && act.version?.includes('-') === false,
+  )
+  return deploys
+    .slice(deploys.findLastIndex(({ status }) => status === 0))
+    .map(({ version }) => version)
+}
+
+function checkUsage({ usage, after }: History): string[] {
+  return after.flatMap(({ name }) =>
+    (['memoryMib', 'descriptors', 'diskMib'] as const).flatMap(measure => {
+      const values = usage.filter(({ host }) => host === name).map(sample => sample[measure])
+      const third = Math.floor(values.length / 3)
+      const [middle, last] = [median(values.slice(third, 2 * third)), median(values.slice(2 * third))]
+      return last <= middle + GROWTH_MAX[measure]
+        ? []
+        : `not flat: ${measure} of ${name}, from ${middle} to ${last}`
+    }),
+  )
+}
+
+function median(values: readonly number[]): number {
+  return values.toSorted((a, b) => a - b)[Math.floor(values.length / 2)] ?? Number.NaN
+}
+
+function overlap(a: Span, b: Span): boolean {
+  return a.startMs <= b.endMs && b.startMs <= a.endMs
+}
+
+function byId<T extends { readonly id: string | undefined }>(items: readonly T[]): Map<string, T[]> {
+  const groups = new Map<string, T[]>()
+  for (const item of items)
+    if (item.id !== undefined) groups.set(item.id, [...(groups.get(item.id) ?? []), item])
+  return groups
+}
+
+function describe(request: Request, runs: readonly Execution[]): string {
+  const { method, application, id, startMs, endMs, balancer, result } = request
+  const places = runs.map(({ host, pid }) => `${host} (pid ${pid})`).join(', ') || 'no host'
+  return `${timeOf(startMs)} ${method} ${application}/${id} by ${balancer} got ${result} after ${endMs - startMs} ms, and ran on ${places}`
+}
+
+function timeOf(ms: number): string {
+  return new Date(ms).toISOString().slice(11, 23)
+}

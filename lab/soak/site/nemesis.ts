@@ -1,0 +1,222 @@
+import { rmSync } from 'node:fs'
+import { setTimeout as pause } from 'node:timers/promises'
+import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
+import { chosen } from '../../fuzz/mutate-bytes.ts'
+import type { Act, History } from './history.ts'
+import type { Host } from './host.ts'
+import { APPLICATIONS, commit, muster, type Site, upgradeMuster } from './laptop.ts'
+import { sh } from './shell.ts'
+import { USUAL_RATE, type Visitors } from './visitors.ts'
+
+type Step = (random: Random) => Promise<unknown>
+
+/**
+ * Makes the faults, and plays the operator; the name is Jepsen's. Its lanes run side by side, so their acts
+ * overlap. One lane has all faults that take a whole host, so one balancer and two other hosts always remain.
+ */
+export class Nemesis {
+  /** The hosts without power, and the frozen ones. */
+  readonly away = new Set<Host>()
+  readonly #site: Site
+  readonly #hosts: readonly Host[]
+  readonly #history: History
+  readonly #say: (line: string) => void
+  #count = 0
+
+  constructor(site: Site, history: History, say: (line: string) => void) {
+    this.#site = site
+    this.#hosts = [...site.balancers, ...site.servers]
+    this.#history = history
+    this.#say = say
+  }
+
+  /** Resolves after the signal, when all faults have ended. The seed gives the acts of each lane, but not their exact overlap. */
+  async run(seed: number, visitors: Visitors, signal: AbortSignal): Promise<void> {
+    const deploy = (flaw: string) => (random: Random) => this.deploy(chosen(APPLICATIONS, random), flaw)
+    const lanes: Step[][] = [
+      [random => this.#cutPower(random), random => this.#split(random), random => this.#freeze(random)],
+      [
+        random => this.#hang(random),
+        random => this.#surge(random, visitors),
+        random => this.#losePackets(random),
+      ],
+      [random => this.#fillDisk(random), random => this.#jumpClock(random)],
+      [
+        deploy(''),
+        deploy(''),
+        deploy(''),
+        deploy('-crash'),
+        deploy('-errors'),
+        () => this.#changeKey(),
+        () => this.#upgrade(),
+      ],
+    ]
+    await Promise.all(lanes.map((steps, lane) => runLane(steps, seededRandom(seed + lane), signal)))
+    // The guide says that a skipped host needs one more deploy. Nothing else may need an operator.
+    for (const application of APPLICATIONS) {
+      const deploys = this.#history.acts.filter(
+        act => act.application === application && !act.version?.includes('-'),
+      )
+      const last = deploys.slice(deploys.findLastIndex(({ status }) => status === 0))
+      if (last.some(({ hosts }) => hosts.length > 0)) await this.deploy(application)
+    }
+  }
+
+  /** Deploys a new version, without the hosts that are away. @returns the exit status */
+  async deploy(application: string, flaw = '', kind: Act['kind'] = 'deploy'): Promise<number> {
+    const version = `${++this.#count}${flaw}`
+    await commit(application, version)
+    const skips = [...this.away].flatMap(({ ip }) => ['--skip', ip])
+    const hosts = [...this.away].map(({ name }) => name)
+    return await this.#command({ kind, hosts, application, version }, 'deploy', ...skips)
+  }
+
+  async #upgrade(): Promise<void> {
+    // Only once, because the memory of an agent that is always new would prove nothing.
+    if (this.#history.acts.some(({ kind, status }) => kind === 'upgrade' && status === 0)) return
+    upgradeMuster()
+    await this.deploy('shop', '', 'upgrade')
+  }
+
+  async #changeKey(): Promise<void> {
+    await this.#command({ kind: 'key-change', hosts: [] }, 'site', 'keys', '--rotate')
+  }
+
+  async #command(act: Omit<Act, 'startMs' | 'endMs'>, ...args: string[]): Promise<number> {
+    const [startMs, what] = [Date.now(), [act.kind, act.application, act.version].join(' ').trim()]
+    this.#say(`${what} begins`)
+    const { status, output } = await muster(act.application ?? 'shop', ...args)
+    this.#history.acts.push({ ...act, startMs, endMs: Date.now(), status })
+    this.#say(
+      `${what} ends with status ${status}${status === 0 ? '' : `\n${output.replaceAll(/^/gm, '    | ')}`}`,
+    )
+    return status
+  }
+
+  async #cutPower(random: Random): Promise<void> {
+    const host = chosen(this.#hosts, random)
+    this.away.add(host)
+    await this.#fault('power-cut', [host], async () => {
+      await host.cutPower()
+      await someTime(random)
+      await host.boot()
+    })
+    this.away.delete(host)
+  }
+
+  /** Cuts one host, or a balancer with a server, from the others. Visitors and the operator reach all. */
+  async #split(random: Random): Promise<void> {
+    const [balancer, server] = [
+      chosen(this.#site.balancers, random),
+      chosen(this.#site.servers, random),
+    ]
+    const side = chosen([[balancer], [server], [balancer, server]], random)
+    const [here, there] = [side, this.#hosts.filter(host => !side.includes(host))].map(
+      hosts => `{ ${hosts.map(({ name }) => `"${name}"`).join()} }`,
+    )
+    const rules = `iifname ${here} oifname ${there} drop; iifname ${there} oifname ${here} drop`
+    await this.#fault('split', side, () => withRules('split', rules, random))
+  }
+
+  /** Pauses a host, as a hypervisor does. On some servers, the kernel goes on, and accepts connections. */
+  async #freeze(random: Random): Promise<void> {
+    const host = chosen(this.#hosts, random)
+    const isSilent = random.below(2) === 0 || this.#site.balancers.includes(host)
+    this.away.add(host)
+    await this.#fault('freeze', [host], async () => {
+      host.setFrozen(true)
+      if (isSilent) await sh(`ip link set ${host.name} nomaster`)
+      await someTime(random)
+      if (isSilent) await sh(`ip link set ${host.name} master site`)
+      host.setFrozen(false)
+    })
+    this.away.delete(host)
+  }
+
+  async #losePackets(random: Random): Promise<void> {
+    const [host, percent] = [chosen(this.#hosts, random), chosen([1, 3, 5], random)]
+    const rules = ['iifname', 'oifname'].map(
+      way => `${way} "${host.name}" numgen random mod 100 < ${percent} drop`,
+    )
+    await this.#fault('packet-loss', [host], () => withRules('loss', rules.join('; '), random))
+  }
+
+  /** Lets a replica hang. Only Muster can end that. After ten minutes, its failures are no longer explained. */
+  async #hang(random: Random): Promise<void> {
+    const host = chosen(this.#site.servers, random)
+    const replicas = () => host.replicas().catch(() => []) // it has no power
+    const pid = (await replicas()).find(({ service }) => service === 'web')?.pid
+    if (pid === undefined || this.away.has(host)) return
+    const hang = async () => {
+      await host.sh(`kill -USR2 ${pid}`).catch(() => undefined) // it has just ended
+      for (
+        let seconds = 0;
+        seconds < 600 && (await replicas()).some(replica => replica.pid === pid);
+        seconds += 2
+      )
+        await pause(2_000)
+    }
+    await this.#fault('hang', [host], hang, { pid })
+  }
+
+  async #surge(random: Random, visitors: Visitors): Promise<void> {
+    visitors.rate = 6 * USUAL_RATE
+    await this.#fault('surge', [], () => someTime(random))
+    visitors.rate = USUAL_RATE
+  }
+
+  async #fillDisk(random: Random): Promise<void> {
+    const host = chosen(this.#hosts, random)
+    await this.#fault('full-disk', [host], async () => {
+      await sh(`cat /dev/zero >${host.disk}/ballast || :`)
+      await someTime(random)
+      rmSync(`${host.disk}/ballast`)
+    })
+  }
+
+  async #jumpClock(random: Random): Promise<void> {
+    const [host, offset] = [chosen(this.#hosts, random), chosen(['+90', '-90', '+2h', '-2h'], random)]
+    await this.#fault('clock-jump', [host], async () => {
+      this.#say(`the clock of ${host.name} is at ${offset}`)
+      host.setClock(offset)
+      await someTime(random)
+      host.setClock('+0')
+    })
+  }
+
+  async #fault(
+    kind: Act['kind'],
+    hit: readonly Host[],
+    work: () => Promise<void>,
+    more: Pick<Act, 'pid'> = {},
+  ): Promise<void> {
+    const [startMs, hosts] = [Date.now(), hit.map(({ name }) => name)]
+    this.#say(`${[kind, ...hosts].join(' ')} begins`)
+    await work()
+    this.#history.acts.push({ kind, hosts, startMs, endMs: Date.now(), ...more })
+    this.#say(`${[kind, ...hosts].join(' ')} ends`)
+  }
+}
+
+/** Runs all steps in a random order, again and again, with pauses of 15 to 60 s. */
+async function runLane(steps: readonly Step[], random: Random, signal: AbortSignal): Promise<void> {
+  for (const left: Step[] = []; ; ) {
+    await pause(15_000 + random.below(45_000), undefined, { signal }).catch(() => undefined)
+    if (signal.aborted) return
+    if (left.length === 0) left.push(...steps)
+    await left.splice(random.below(left.length), 1)[0]?.(random)
+  }
+}
+
+/** Filters the packets between the hosts for some time. */
+async function withRules(table: string, rules: string, random: Random): Promise<void> {
+  await sh(
+    `nft 'table bridge ${table} { chain forward { type filter hook forward priority 0; ${rules}; }; }'`,
+  )
+  await someTime(random)
+  await sh(`nft delete table bridge ${table}`)
+}
+
+function someTime(random: Random): Promise<void> {
+  return pause(3_000 + random.below(42_000))
+}

@@ -1,0 +1,155 @@
+/** Runs a site as a team would, under all faults at once. It records a history, and gives that to the judge. */
+import { once } from 'node:events'
+import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
+import { get, type IncomingMessage } from 'node:http'
+import { json } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
+import { Rsyslog } from '../../harness/rsyslog.ts'
+import { linesOf } from '../../harness/tier.ts'
+import { eventually } from '../../harness/wait.ts'
+import type { Execution, History, LogRecord } from './history.ts'
+import { Host } from './host.ts'
+import { checkEnd, judge } from './judge.ts'
+import { APPLICATIONS, SERVICES, setUpLaptop } from './laptop.ts'
+import { Nemesis } from './nemesis.ts'
+import { FILES } from './shell.ts'
+import { Visitors } from './visitors.ts'
+
+/** Muster remembers some faults for ten minutes, and moves no replica to such a host. */
+const SETTLE_MS_MAX = 12 * 60_000
+const SHIPPING_MS = 10_000
+const SHOWN_OF_EACH_KIND = 12
+
+interface SoakConfig {
+  readonly seed: number
+  readonly minutes: number
+  readonly repeatsPosts: boolean
+  readonly say: (line: string) => void
+}
+
+/** Needs the network of `prepare.sh`. @returns the exit status */
+export async function soakSite({ seed, minutes, repeatsPosts, say }: SoakConfig): Promise<number> {
+  const balancers = [1, 2].map(number => new Host(`lb-${number}`, 10 + number))
+  const servers = [1, 2, 3].map(number => new Host(`web-${number}`, 20 + number))
+  const hosts = [...balancers, ...servers]
+  await using logServer = await new Rsyslog('10.0.0.100').start()
+  const site = { balancers, servers, logUrl: logServer.url('relp'), repeatsPosts }
+  const history: History = {
+    balancers: balancers.map(({ name }) => name),
+    services: SERVICES,
+    requests: [],
+    acts: [],
+    moves: [],
+    statuses: [],
+    usage: [],
+    executions: [],
+    logs: [],
+    before: [],
+    after: [],
+  }
+  const folder = `test-logs/soak-${seed}`
+  mkdirSync(folder, { recursive: true })
+  const [nemesis, visitors, ending] = [
+    new Nemesis(site, history, say),
+    new Visitors(balancers, history),
+    new AbortController(),
+  ]
+  const save = () => {
+    history.executions = linesOf(`${FILES}/executions`).map(line => JSON.parse(line) as Execution)
+    history.logs = recordsOf(logServer, hosts)
+    writeFileSync(`${folder}/history.json`, JSON.stringify(history))
+    copyFileSync(logServer.file, `${folder}/shipped.log`)
+  }
+  try {
+    say(`seed ${seed}: booting ${hosts.length} hosts`)
+    await setUpLaptop(site)
+    await Promise.all(hosts.map(host => host.setUp()))
+    for (const application of APPLICATIONS)
+      if ((await nemesis.deploy(application)) !== 0) throw new Error('the first deploy has failed')
+    await settle(hosts, history, say)
+    history.before = history.after
+    const watchers = Promise.all([
+      visitors.visit(ending.signal),
+      ...balancers.map(host => repeat(() => noteStatus(host, history), 1_000, ending.signal)),
+      ...hosts.map(host =>
+        repeat(async () => history.usage.push(await host.usage()), 10_000, ending.signal),
+      ),
+      repeat(async () => save(), 60_000, ending.signal),
+    ])
+    await nemesis.run(seed, visitors, AbortSignal.timeout(minutes * 60_000))
+    say('the faults are over')
+    await settle(hosts, history, say)
+    ending.abort()
+    await watchers
+    await pause(SHIPPING_MS)
+    save()
+  } finally {
+    ending.abort()
+    for (const host of hosts) {
+      writeFileSync(
+        `${folder}/${host.name}.log`,
+        await host.sh('journalctl -o short-precise -u muster').catch(String),
+      )
+      await host.cutPower()
+    }
+    say(`the history and the logs are in ${folder}`)
+  }
+  return report(history, say)
+}
+
+/** Prints the verdict. @returns the exit status */
+export function report(history: History, say: SoakConfig['say']): number {
+  const { violations, explained } = judge(history)
+  for (const [exception, count] of Object.entries(explained))
+    say(`${count} failed, because ${exception}`)
+  for (const kind of new Set(violations.map(text => text.split(':')[0] ?? ''))) {
+    const all = violations.filter(text => text.startsWith(kind))
+    for (const text of all.slice(0, SHOWN_OF_EACH_KIND)) say(text)
+    if (all.length > SHOWN_OF_EACH_KIND) say(`${kind}: ${all.length} times in all`)
+  }
+  const counts = `${history.acts.length} acts, ${history.requests.length} requests, ${violations.length} violations`
+  say(`${violations.length === 0 ? 'passed' : 'FAILED'}: ${counts}`)
+  return violations.length === 0 ? 0 : 1
+}
+
+/** Records the state of the hosts, until it is right or the time is over. */
+async function settle(hosts: readonly Host[], history: History, say: SoakConfig['say']): Promise<void> {
+  const look = async () => {
+    history.after = await Promise.all(hosts.map(host => host.state()))
+    const before = history.before.length > 0 ? history.before : history.after
+    const [first] = checkEnd({ ...history, before })
+    if (first !== undefined) say(`waiting: ${first}`)
+    return first === undefined
+  }
+  await eventually(look, Boolean, 15_000, SETTLE_MS_MAX).catch(() => undefined) // the judge says what is wrong
+}
+
+async function noteStatus({ name, root }: Host, { statuses }: History): Promise<void> {
+  const options = {
+    socketPath: `${root}/run/muster/agent.sock`,
+    path: '/v1/summary',
+    signal: AbortSignal.timeout(2_000),
+  }
+  const [response] = (await once(get(options), 'response')) as [IncomingMessage]
+  const { summary } = (await json(response)) as { summary: { status: string } }
+  statuses.push({ atMs: Date.now(), balancer: name, status: summary.status })
+}
+
+/** A look can fail, because its host is away. */
+async function repeat(
+  look: () => Promise<unknown>,
+  pauseMs: number,
+  signal: AbortSignal,
+): Promise<void> {
+  while (!signal.aborted) await Promise.allSettled([look(), pause(pauseMs, undefined, { signal })])
+}
+
+function recordsOf(logServer: Rsyslog, hosts: readonly Host[]): LogRecord[] {
+  return logServer.messages().map(({ time, host, dataset, fields, text }) => ({
+    atMs: Date.parse(time),
+    host,
+    dataset,
+    id: / \/(r\d+)/.exec(text)?.[1],
+    server: hosts.find(({ ip }) => fields.includes(` address="${ip}:`))?.name,
+  }))
+}

@@ -1,0 +1,88 @@
+import { readFileSync } from 'node:fs'
+import { Agent, request as send } from 'node:https'
+import { text } from 'node:stream/consumers'
+import { setTimeout as pause } from 'node:timers/promises'
+import type { History, Request } from './history.ts'
+import { ADDRESS, type Host } from './host.ts'
+
+export const USUAL_RATE = 20
+/** Longer than two of the balancer's own waits, so a visitor sees each answer. */
+const PATIENCE_MS = 70_000
+
+/** Sends requests by HTTPS, whether or not earlier ones are answered. It repeats none. */
+export class Visitors {
+  /** Requests a second. */
+  rate = USUAL_RATE
+  readonly #balancers: readonly Host[]
+  readonly #history: History
+  readonly #agents = { keeping: new Agent({ keepAlive: true, timeout: 4_000 }), closing: new Agent() }
+  readonly #connections = new WeakMap<object, Pick<Request, 'openedMs' | 'balancer'>>()
+
+  constructor(balancers: readonly Host[], history: History) {
+    this.#balancers = balancers
+    this.#history = history
+  }
+
+  /** Resolves after the signal, when all requests have ended. */
+  async visit(signal: AbortSignal): Promise<void> {
+    const open = new Set<Promise<unknown>>()
+    for (let number = 0; !signal.aborted; number++) {
+      const asked = this.#ask(number).then(() => open.delete(asked))
+      open.add(asked)
+      await pause(1_000 / this.rate)
+    }
+    await Promise.all(open)
+    this.#agents.keeping.destroy()
+  }
+
+  async #ask(number: number): Promise<void> {
+    const [id, startMs] = [`r${number}`, Date.now()]
+    const application = number % 3 === 0 ? 'blog' : 'shop'
+    const method = number % 4 === 0 ? 'POST' : 'GET'
+    const agent = number % 5 === 0 ? this.#agents.closing : this.#agents.keeping
+    let connection = { openedMs: startMs, balancer: this.#holder() }
+    const result = await new Promise<Request['result']>(resolve => {
+      const fail = (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message)
+      const options = {
+        method,
+        agent,
+        headers: { host: `${application}.example.org` },
+        signal: AbortSignal.timeout(PATIENCE_MS),
+      }
+      const request = send(`https://${ADDRESS}/${id}`, options, response => {
+        const status = response.statusCode ?? 0
+        text(response).then(body => resolve(status === 200 && body !== id ? 0 : status), fail)
+      })
+      request.on('socket', socket => {
+        connection = this.#connections.get(socket) ?? connection
+        if (!socket.connecting) return
+        socket.once('connect', () => {
+          connection = { openedMs: startMs, balancer: this.#holder() }
+          this.#connections.set(socket, connection)
+        })
+      })
+      request.on('error', fail).end(method === 'POST' ? 'item=1' : undefined)
+    })
+    this.#history.requests.push({
+      id,
+      application,
+      method,
+      startMs,
+      endMs: Date.now(),
+      ...connection,
+      result,
+    })
+  }
+
+  /** Returns the balancer to which the kernel sends packets for the shared address, and records a change. */
+  #holder(): string | undefined {
+    const entry = readFileSync('/proc/net/arp', 'utf8')
+      .split('\n')
+      .find(line => line.startsWith(`${ADDRESS} `))
+    const balancer = this.#balancers.find(({ mac }) => entry?.includes(mac))?.name
+    const { moves } = this.#history
+    if (balancer !== undefined && balancer !== moves.at(-1)?.balancer)
+      moves.push({ atMs: Date.now(), balancer })
+    return balancer
+  }
+}
