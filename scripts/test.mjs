@@ -52,9 +52,15 @@ const SUITES = {
     [{ name: 'serf-matrix', script: 'test/slow/serf-matrix.sh' }],
     [{ name: 'haproxy-matrix', script: 'test/slow/haproxy-matrix.sh' }],
   ],
-  package: ['package', 'site', 'deploy', 'second-balancer', 'applications', 'containers'].map(name => [
-    { name, script: `test/package/${name}.sh` },
-  ]),
+  package: [
+    'package',
+    'site',
+    'deploy',
+    'tutorial',
+    'second-balancer',
+    'applications',
+    'containers',
+  ].map(name => [{ name, script: `test/package/${name}.sh` }]),
 }
 
 const [suite, ...words] = process.argv.slice(2)
