@@ -23,7 +23,7 @@ export interface KindStats {
 }
 
 /**
- * The counts of the requests that were *sent* during one act. docs/guides/proving.md explains the
+ * The counts of the requests that were *sent* during one act. docs/reference/prove.md explains the
  * terms.
  */
 export interface ActStats extends KindStats {

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh test/package/site.sh        (npm run test:package -- site)
 #
-# Sets up a site on two bare Debian 12 machines, by the commands of README.md, and prints what a person would see. Then it
+# Sets up a site on two bare Debian 12 machines, by hand, and prints what a person would see. Then it
 # adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
 # was lost. Needs to be root.
 set -eu

@@ -5,9 +5,9 @@ import { Hosts } from '../../lab/harness/hosts.ts'
 import { Kubernetes, PODS, SERVICES } from '../../lab/harness/kubernetes.ts'
 import type { Tier } from '../../lab/harness/tier.ts'
 
-const DOCS = readFileSync(join(import.meta.dirname, '../../docs/guides/providers.md'), 'utf8')
+const DOCS = readFileSync(join(import.meta.dirname, '../../docs/reference/providers.md'), 'utf8')
 /** The Role and its binding, exactly as the docs have them. */
-export const ROLE = /```yaml\n(apiVersion: rbac[^`]+)```/.exec(DOCS)?.[1] ?? ''
+export const ROLE = /```yaml kubernetes\n(apiVersion: rbac[^`]+)```/.exec(DOCS)?.[1] ?? ''
 export const ROLE_WITHOUT_SCALE = ROLE.replace(/ *# Only for scale[^]*?(?=---)/, '')
 
 export const POD_HOSTS = [2, 3, 4, 5, 6, 7, 8, 9]

@@ -27,7 +27,7 @@ export function startLoad(config: LoadConfig, deps: LoadDeps, signal?: AbortSign
  * Sends requests of each kind at a fixed rate, whether earlier ones are answered or not (open
  * loop).
  *
- * docs/guides/proving.md says how many requests it can send before it distorts its own results.
+ * docs/reference/prove.md says how many requests it can send before it distorts its own results.
  * `processLag`, and `slowOwn` in the statistics, tell whether this process was too slow.
  */
 export class Load implements AsyncDisposable {

@@ -136,7 +136,7 @@ test('a flag is named when it is the one that is wrong', () => {
 
 test('the example in the docs can be read', () => {
   const page = readFileSync(join(import.meta.dirname, '../../../docs/internals/simulation.md'), 'utf8')
-  const example = /```yaml\n(.*?)```/s.exec(page)?.[1]
+  const example = /```yaml scenario\n(.*?)```/s.exec(page)?.[1]
   expect(
     readScenario({ name: 'docs/internals/simulation.md', text: example ?? '- none' }, {}).seeds,
   ).toEqual([1, 2, 3])

@@ -31,7 +31,7 @@ const JOIN_ALONE_MS = 1_000
 const JOIN_MS = 30_000
 /** An agent notices a sleep that is longer than this. */
 const SLEEP_MS = 3_000
-/** A drain believes the announcement of a member that does not answer for this long (docs/guides/scaling.md). */
+/** A drain believes the announcement of a member that does not answer for this long (docs/reference/scaling.md). */
 const BELIEVED_AFTER_MS = 10_000
 
 /** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */

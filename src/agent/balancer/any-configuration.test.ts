@@ -56,8 +56,10 @@ test(
  */
 const FREE_SLOTS = 'We generated two equal cookies for two different servers'
 
-test('the examples of docs/guides/sites.md are valid configurations', async () => {
-  const page = readFileSync(new URL('../../../docs/guides/sites.md', import.meta.url), 'utf8')
+const PAGES = ['docs/guides/sites.md', 'docs/reference/balancer.md']
+
+test.each(PAGES)('the examples of %s are valid configurations', async path => {
+  const page = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
   const examples = [...page.matchAll(/```yaml\n(balancer:.*?)```/gs)].map(([, yaml = '']) => yaml)
   expect(examples.length).toBeGreaterThanOrEqual(3)
   for (const name of ['shop.pem', 'blog.pem', 'sorry.html'])

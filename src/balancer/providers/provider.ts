@@ -1,4 +1,4 @@
-/** The interface between a balancer and the places where it finds servers. docs/guides/providers.md says how to add one. */
+/** The interface between a balancer and the places where it finds servers. docs/internals/extending.md says how to add one. */
 import type { Deps, Scope } from '../../base/tools/index.ts'
 import type { ProviderSettings } from './schema.ts'
 import type { BalancerSettings, PassCause } from '../haproxy/index.ts'

@@ -67,7 +67,7 @@ const LINES_PER_WRITE = 1_000
 const HOLD_MS = 200
 const NO_REQUESTS = 'no requests yet; `balancer.access_log: false` switches the access log off'
 const NO_ACCESS_LOG =
-  'your template has no lines for the access log: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/guides/logs.md, "Requests")'
+  'your template has no lines for the access log: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
 
 /**
  * Prints what services have written, the newest line last. With `--follow`, continues until

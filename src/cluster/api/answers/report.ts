@@ -13,7 +13,7 @@ export const Status = z
   .enum(['ok', 'degraded', 'outage', 'unknown'])
   .describe(
     '`outage`: requests fail, wait or go to a backup server now, or cannot arrive. `degraded`: something is missing, or a few requests fail. ' +
-      '`ok`: nothing is missing and no request fails. `unknown`: a past time in which the agent did not run, or no balancer has answered. docs/guides/dashboard.md has the exact limits.',
+      '`ok`: nothing is missing and no request fails. `unknown`: a past time in which the agent did not run, or no balancer has answered. docs/reference/status.md has the exact limits.',
   )
 export type Status = Infer<typeof Status>
 
@@ -324,4 +324,4 @@ export const SummaryAnswer = z.object({
 
 export const PrometheusText = z
   .string()
-  .describe('The text format of Prometheus. docs/guides/dashboard.md lists the metrics.')
+  .describe('The text format of Prometheus. docs/reference/metrics.md lists the metrics.')

@@ -7,7 +7,7 @@ import { HistoryRecord } from './history.ts'
 export const AlertReport = z
   .object({
     code: text.describe(
-      'Codes never change. docs/guides/why.md lists them, and says what to do about each.',
+      'Codes never change. docs/reference/alerts.md lists them, and says what to do about each.',
     ),
     level: z
       .enum(LEVELS)

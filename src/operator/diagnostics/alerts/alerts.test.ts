@@ -698,8 +698,11 @@ test('an answer that came after the reason for a slow start is not quoted as its
   expect(sentenceOf(firstAlert(starting))).not.toContain('hello')
 })
 
-test('docs/guides/why.md explains every alert', () => {
-  const page = readFileSync(resolve(import.meta.dirname, '../../../../docs/guides/why.md'), 'utf8')
+test('docs/reference/alerts.md explains every alert', () => {
+  const page = readFileSync(
+    resolve(import.meta.dirname, '../../../../docs/reference/alerts.md'),
+    'utf8',
+  )
   expect(Object.keys(ALERT_TYPES).filter(code => !page.includes(`\`${code}\``))).toEqual([])
 })
 

@@ -24,7 +24,7 @@ export function lackText(lack: MetricsLack, balancers: readonly string[]): strin
   const names = joinNames(balancers)
   return {
     'log-off': `There are no answer times and no paths from ${names}, because balancer.access_log is false.`,
-    'log-unknown': `There are no answer times and no paths from ${names}, because the template does not write Muster's access log. docs/guides/logs.md has the lines for it.`,
+    'log-unknown': `There are no answer times and no paths from ${names}, because the template does not write Muster's access log. docs/reference/logs.md has the lines for it.`,
     sampled: `Answer times and paths on ${names} come from a sample, because the agent could not read all of the access log. The numbers of all requests and of all failures are exact.`,
     unsaved: `The metrics cannot be saved on ${names}, so new ones are lost. Is the disk full?`,
   }[lack]

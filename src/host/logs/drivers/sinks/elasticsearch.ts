@@ -149,7 +149,7 @@ class ElasticsearchSink implements LogSink<LogRecord> {
       // Another host was faster, or a template of the operator has the same priority.
       if (failure.status === 400 && failure.find(/already exists|same priority/)) return
       this.#warnOnce(
-        'the index template cannot be checked or installed; lines are sent all the same. If it is missing, install it as docs/guides/logs.md says',
+        'the index template cannot be checked or installed; lines are sent all the same. If it is missing, install it as docs/reference/log-sinks.md says',
         failure.message,
       )
     }

@@ -1,6 +1,6 @@
 /**
  * The types of all alerts, by their codes. Scripts compare the codes, so a code never changes.
- * docs/guides/why.md says how to add one.
+ * docs/internals/extending.md says how to add one.
  */
 import type { AlertType } from '../../../../base/tools/index.ts'
 import { CHECK_ALERTS } from './checks.ts'
