@@ -1,0 +1,102 @@
+/** The manual's links lead somewhere, and its examples are valid. test/package/tutorial.sh runs the tutorial. */
+import { execFileSync } from 'node:child_process'
+import { existsSync, readFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { expect, test } from 'vitest'
+import { parse, parseAllDocuments, stringify } from 'yaml'
+import { checkAgainst } from '../../src/config/check.ts'
+import { assertNoProblems } from '../../src/config/problems.ts'
+import { FileSchema } from '../../src/config/schema.ts'
+import { readSite, withSecrets } from '../../src/config/site.ts'
+import { yamlSource } from '../../src/config/source.ts'
+
+const ROOT = resolve(import.meta.dirname, '../..')
+const FENCE = /^ *```(.*)\n([\s\S]*?)^ *```$/gm
+/** A fence such as `yaml compose` has the settings of another program. */
+const OTHER_FORMATS = ['compose', 'filebeat', 'kubernetes', 'scenario', 'traefik']
+/** A fence `yaml site` is a site file, or a part of one. The part gets these lines. */
+const SITE = { site: { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'] }, services: {} }
+
+const files = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'utf8' }).split('\0')
+const pages = files.filter(file => file.endsWith('.md'))
+
+test('each relative link in a Markdown file leads to a file and a heading', () => {
+  const links = pages.flatMap(page => linksOf(page).map(target => ({ page, target })))
+  expect(links.length).toBeGreaterThan(300)
+  expect(links.filter(({ target }) => !exists(target))).toEqual([])
+})
+
+test('each page and heading of the manual that a file names by its path exists', () => {
+  const cited = files
+    .filter(file => file !== '' && !/\.(png|gz)$/.test(file) && !file.startsWith('test/fixtures/'))
+    .flatMap(file =>
+      [...read(file).matchAll(/\bdocs\/[\w/-]+\.md(#[\w-]+)?/g)].map(([target]) => ({ file, target })),
+    )
+  expect(cited.length).toBeGreaterThan(30)
+  expect(cited.filter(({ target }) => !exists(target))).toEqual([])
+})
+
+test('a reader gets from docs/README.md to each page of the manual', () => {
+  const manual = pages.filter(page => /^docs\/(?!decisions)/.test(page))
+  const reached = new Set(['docs/README.md'])
+  for (const page of reached)
+    if (manual.includes(page)) for (const link of linksOf(page)) reached.add(link.replace(/#.*/, ''))
+  expect(manual.filter(page => !reached.has(page))).toEqual([])
+})
+
+test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, format, text }) => {
+  if (format === '') assertNoProblems(checkAgainst(FileSchema, yamlSource(place, text)).problems)
+  else if (format === 'site') checkSite([stringify({ ...SITE, ...(parse(text) as object) })])
+  else if (format === 'staging') checkSite([examplesOf('README.md')[0]?.text ?? '', text])
+  else {
+    expect(OTHER_FORMATS).toContain(format)
+    expect(parseAllDocuments(text).flatMap(({ errors }) => errors)).toEqual([])
+  }
+})
+
+/** Reads site files as `muster deploy` does. A later file is merged over an earlier one. */
+function checkSite(texts: readonly string[]): void {
+  const names = texts.join().match(/(?<=\$\{)\w+/g) ?? []
+  const variables = Object.fromEntries(names.map(name => [name, 'a-secret']))
+  const sources = texts.map(text => ({ path: 'muster.yaml', text }))
+  withSecrets(readSite(sources, variables), variables, () => '')
+}
+
+/** Returns a page's YAML blocks, and the site files that its shell blocks write. */
+function examplesOf(page: string): { place: string; format: string; text: string }[] {
+  const whole = read(page)
+  return [...whole.matchAll(FENCE)].flatMap(({ 1: fence = '', 2: text = '', index }) => {
+    const place = `${page}:${whole.slice(0, index).split('\n').length}`
+    const [language = '', format = ''] = fence.split(' ')
+    const written = /^cat >muster.yaml <<'END'\n(.*?)^END$/ms.exec(text)?.[1]
+    if (written !== undefined) return { place, format: 'site', text: written }
+    return /^ya?ml$/.test(language) ? { place, format, text } : []
+  })
+}
+
+/** Returns the targets of a page's relative links, as paths from the root. */
+function linksOf(page: string): string[] {
+  const prose = read(page)
+    .replace(FENCE, '')
+    .replace(/`[^`\n]*`/g, '')
+  return [...prose.matchAll(/\]\((?!\w+:)([^)\s]+)/g)].map(([, link = '']) =>
+    link.startsWith('#') ? page + link : join(dirname(page), link),
+  )
+}
+
+function exists(target: string): boolean {
+  const [file = '', anchor] = target.split('#')
+  return existsSync(join(ROOT, file)) && (anchor === undefined || anchorsOf(file).includes(anchor))
+}
+
+/** Returns the anchors that GitHub gives to a page's headings. */
+function anchorsOf(page: string): string[] {
+  const prose = read(page).replace(FENCE, '').toLowerCase()
+  return [...prose.matchAll(/^#+ (.*)/gm)].map(([, title = '']) =>
+    title.replace(/[^\p{L}\p{N}_ -]/gu, '').replaceAll(' ', '-'),
+  )
+}
+
+function read(file: string): string {
+  return readFileSync(join(ROOT, file), 'utf8')
+}
