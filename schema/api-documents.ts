@@ -94,7 +94,7 @@ const HEAD = `# The HTTP API
 
 <!-- Made from src/cluster/api/routes.ts and src/cluster/api/answers/. To renew: npx tsx scripts/renew.ts -->
 
-Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../schema/openapi.json) describes it for programs.
+Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../../schema/openapi.json) describes it for programs.
 
 \`\`\`sh
 sudo curl --unix-socket /run/muster/agent.sock 'http://localhost/v1/why?what=web-2'
@@ -104,7 +104,7 @@ Parameters are in the URL, and unknown ones are ignored. A flag is \`1\` or \`0\
 A time is in milliseconds since 1970, or in ISO 8601 with a time zone.
 Answers are JSON. A later version can add fields to them. Passwords and keys in their texts are shown as \`***\`, unless the request says otherwise below.`
 
-const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](dashboard.md)).
+const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](../guides/dashboard.md)).
 With a key, the agent sets the parameter \`user\` itself.
 
 ## Errors
