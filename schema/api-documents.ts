@@ -104,7 +104,7 @@ Parameters are in the URL, and unknown ones are ignored. A flag is \`1\` or \`0\
 A time is in milliseconds since 1970, or in ISO 8601 with a time zone.
 Answers are JSON. A later version can add fields to them. Passwords and keys in their texts are shown as \`***\`, unless the request says otherwise below.`
 
-const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](dashboard.md)).
+const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](../guides/dashboard.md)).
 With a key, the agent sets the parameter \`user\` itself.
 
 ## Errors

@@ -76,10 +76,10 @@ export const FileSchema = z.strictObject({
     .optional()
     .describe(
       'A directory with service directories of S6, such as `/etc/services.d`. Each becomes a service with its name. ' +
-        'Settings in `services.NAME` are added ([containers.md](containers.md)).',
+        'Settings in `services.NAME` are added ([containers.md](../guides/containers.md)).',
     ),
   firewall: firewall.describe(
-    'Closes the ports of the servers that Muster runs ([services.md](services.md#who-can-connect)).',
+    'Closes the ports of the servers that Muster runs ([services.md](../guides/services.md#who-can-connect)).',
   ),
   docker: section({
     socket: path
@@ -88,7 +88,7 @@ export const FileSchema = z.strictObject({
     discover: flag
       .default(false)
       .describe(
-        'Send requests also to containers that others have started, as their labels say ([containers.md](containers.md)).',
+        'Send requests also to containers that others have started, as their labels say ([containers.md](../guides/containers.md)).',
       ),
     exposed_by_default: flag
       .default(false)
@@ -97,11 +97,11 @@ export const FileSchema = z.strictObject({
       ),
   }).describe('The container engine, for services with an `image` and for `discover`.'),
   providers: section(providers).describe(
-    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](providers.md)).",
+    "How to reach registries and orchestrators. Only needed if the tool's own variables are not enough ([providers.md](../guides/providers.md)).",
   ),
   balancer: balancer.optional().describe('Only on balancers: HAProxy, its frontends and its pools.'),
   acme: acme.describe(
-    'The certificate authority for `tls.hosts` of a balancer ([https.md](https.md)).',
+    'The certificate authority for `tls.hosts` of a balancer ([https.md](../guides/https.md)).',
   ),
   api: section({
     socket: path
@@ -128,7 +128,7 @@ export const FileSchema = z.strictObject({
       )
       .optional()
       .describe(
-        "Serve the ring's servers to Traefik's HTTP provider ([providers.md](providers.md#traefik)). Traefik asks at `listen`.",
+        "Serve the ring's servers to Traefik's HTTP provider ([providers.md](../guides/providers.md#traefik)). Traefik asks at `listen`.",
       ),
     peer_port: z
       .union([z.literal(false), port], 'takes a port, or false')
@@ -161,7 +161,7 @@ export const FileSchema = z.strictObject({
       .optional()
       .describe('The colour of that name, such as `"#7c3aed"`. It tells sites apart.'),
   }).describe(
-    'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](dashboard.md)).',
+    'Only on balancers: the page that `muster dashboard` opens ([dashboard.md](../guides/dashboard.md)).',
   ),
   event_log: section({
     max_bytes: z
@@ -191,7 +191,7 @@ export const FileSchema = z.strictObject({
       .prefault('LOCAL0')
       .describe('The syslog facility.'),
     ship: ship.describe(
-      'Sends all logs of this host to one or several central places ([logs.md](logs.md)).',
+      'Sends all logs of this host to one or several central places ([logs.md](../guides/logs.md)).',
     ),
     ship_max_bytes: z
       .int('takes a number of bytes')
@@ -208,7 +208,7 @@ export const FileSchema = z.strictObject({
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([dashboard.md](dashboard.md)).',
+      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([dashboard.md](../guides/dashboard.md)).',
     ),
   stop_timeout: duration
     .optional()

@@ -21,7 +21,7 @@ export const sharedAddresses = listOf(RULE, ip)
   .refine(list => new Set(list).size === list.length, 'has an address twice')
   .prefault([])
   .describe(
-    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](second-balancer.md)). ' +
+    'One or several IP addresses that the balancers share. One balancer is active for each, and the others are its backups ([second-balancer.md](../guides/second-balancer.md)). ' +
       'Needs keepalived, `cluster.encrypt` and `cluster.balancer_key`.',
   )
 

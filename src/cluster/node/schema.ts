@@ -72,7 +72,7 @@ export const cluster = section({
     .optional()
     .describe(
       'The ring key, which makes a host a member: 16, 24 or 32 bytes in base64. After `muster keys --rotate`, ' +
-        'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](keys.md)).',
+        'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](../guides/keys.md)).',
     ),
   balancer_key: text
     .optional()
@@ -83,7 +83,7 @@ export const cluster = section({
   allow_commands_from: networks
     .optional()
     .describe(
-      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](keys.md#limit-what-a-member-may-do)). Default: all members.",
+      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all members.",
     ),
   keyring: path
     .optional()

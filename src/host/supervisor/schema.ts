@@ -224,7 +224,7 @@ export const service = settings({
     .optional()
     .describe(
       "Steps that run before each start, one after the other, with the service's user, directory and variables. If one fails, the start has failed. " +
-        'A step is a command line, or a map with `command`, `as_root`, `may_fail` and `timeout` ([more](services.md#a-step-before-each-start)).',
+        'A step is a command line, or a map with `command`, `as_root`, `may_fail` and `timeout` ([more](../guides/services.md#a-step-before-each-start)).',
     ),
   release: commandLine
     .optional()
@@ -281,7 +281,7 @@ export const service = settings({
   register: register
     .optional()
     .describe(
-      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](providers.md)). ' +
+      'Announces the service in `consul`, `etcd` or `zookeeper` while it is ready ([providers.md](../guides/providers.md)). ' +
         'Takes one of them, a list, or a map. Needs `port`.',
     ),
   port: z
@@ -322,7 +322,7 @@ export const service = settings({
   mem_limit: bytes
     .optional()
     .describe(
-      'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](services.md#a-limit-for-memory)).',
+      'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](../guides/services.md#a-limit-for-memory)).',
     ),
   ...containerKeys,
   replicas: z
@@ -336,7 +336,7 @@ export const service = settings({
   scale: serviceScale
     .optional()
     .describe(
-      'The number of replicas in the whole ring, shared by the hosts that have this service ([scaling.md](scaling.md)). ' +
+      'The number of replicas in the whole ring, shared by the hosts that have this service ([scaling.md](../guides/scaling.md)). ' +
         '`3`: exactly three. With `min` and `max`, the number follows the traffic.',
     ),
 }).transform((given, context) => {

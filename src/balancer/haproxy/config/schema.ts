@@ -125,10 +125,10 @@ const pool = settings({
       '`http://NAME` gets only the route. `"*"` makes it the pool for all other names.',
   ),
   from: orNull(from).describe(
-    'Where the servers come from ([providers.md](providers.md)). Default: the ring.',
+    'Where the servers come from ([providers.md](../guides/providers.md)). Default: the ring.',
   ),
   allow_servers: orNull(allowedServers).describe(
-    'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](keys.md#limit-what-a-member-may-do)). Default: all.',
+    'The addresses or networks that may serve the pool. Only members with such an address count for its replicas and deploys ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all.',
   ),
   // A member can set another port with the tag `port`.
   port: port
@@ -172,7 +172,7 @@ const pool = settings({
   reuse_unsafe: flag
     .default(false)
     .describe(
-      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([sites.md](sites.md#many-posts)).',
+      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([sites.md](../guides/sites.md#many-posts)).',
     ),
   retries,
   hold: section({
@@ -201,12 +201,12 @@ const pool = settings({
       'Operators cannot take servers out of traffic if fewer than this would remain. 0: no limit.',
     ),
   scale: orNull(poolScale).describe(
-    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](scaling.md)).',
+    'Lets an orchestrator or a command run as many servers as the traffic needs ([scaling.md](../guides/scaling.md)).',
   ),
   outliers: flag
     .default(true)
     .describe(
-      'Servers that hang or fail while others answer are ejected, and much slower ones get less traffic ([outliers.md](outliers.md)).',
+      'Servers that hang or fail while others answer are ejected, and much slower ones get less traffic ([outliers.md](../internals/outliers.md)).',
     ),
   timeouts: section({
     connect: duration.prefault('250ms').describe('The time limit for a connection to a server.'),
@@ -294,7 +294,7 @@ const frontend = settings({
       hosts: listOf('takes a name', publicHost)
         .prefault([])
         .describe(
-          'Muster gets a certificate for each of these names, and renews it ([https.md](https.md)).',
+          'Muster gets a certificate for each of these names, and renews it ([https.md](../guides/https.md)).',
         ),
       bind: binds.prefault(':443').describe('The address to listen on with TLS; one or a list.'),
       certificates: listOf('takes a path', unquotedPath)
@@ -393,7 +393,7 @@ export const BALANCER_KEYS = {
     pools: listOf('takes a pool', poolName)
       .prefault([])
       .describe('The pools of this file that containers may enter by the label `muster.pool`.'),
-  }).describe('What the labels of containers may ask for ([containers.md](containers.md)).'),
+  }).describe('What the labels of containers may ask for ([containers.md](../guides/containers.md)).'),
   extra: section({
     global: extraLines.describe('Lines for the section `global`.'),
     defaults: extraLines.describe('Lines for the section `defaults` of HTTP frontends and pools.'),
