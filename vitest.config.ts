@@ -18,7 +18,6 @@ const FIRST = [
   'test/e2e/drain.test.ts',
   'test/interop/serf-command.test.ts',
   'test/e2e/upgrade.test.ts',
-  'test/interop/key-grace.test.ts',
   'test/e2e/history.test.ts',
   'test/interop/serf-cli-muster.test.ts',
   'test/e2e/rolling.test.ts',

@@ -25,7 +25,6 @@ const SAMPLES: Readonly<Record<string, unknown>> = {
   balancer_key: Buffer.alloc(32, 99).toString('base64'),
   allow_commands_from: '10.0.0.1',
   keyring: '/keyring.json',
-  key_grace: '24h',
   snapshot: '/elsewhere',
   rejoin_after_leave: true,
   tags_file: '/tags.json',

@@ -108,12 +108,10 @@ function envFilesOf(
 
 function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReporter) {
   const { cluster, state_dir } = settings
-  const { engine, key_grace, join, retry_join, advertise } = cluster
+  const { engine, join, retry_join, advertise } = cluster
   const { keys, keyring } = readKeys(settings, world, report)
   if ((cluster.retry_max ?? 0) > 0)
     report.warn('cluster.retry_max has no effect: muster tries to join for ever')
-  if (key_grace > 0 && keys === undefined)
-    report.warn('cluster.key_grace has no effect: gossip is not encrypted')
   checkDiscovery(cluster, world, report)
   const atLeast1s = (key: 'retry_interval' | 'broadcast_timeout') => {
     if (cluster[key] < 1000) report.warn(`cluster.${key} is too low; set to 1s`)

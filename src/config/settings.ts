@@ -57,7 +57,6 @@ const ROWS: readonly Row[] = [
   ['cluster.encrypt', 'text', 'encrypt', 'encrypt_key', 'KEY', 'base64 key of 16, 24 or 32 bytes'],
   ['cluster.balancer_key', 'text', ''],
   ['cluster.keyring', 'text', 'keyring-file', 'keyring_file', 'FILE', 'keyring file; must exist'],
-  ['cluster.key_grace', 'text', 'key-grace', '', 'TIME', 'how long a removed key still works (0s)'],
   ['cluster.snapshot', 'text', 'snapshot', 'snapshot_path', 'FILE', 'known members for the next start'],
   ['cluster.rejoin_after_leave', 'boolean', 'rejoin', 'rejoin_after_leave', '', 'rejoin after a leave'],
   ['cluster.tags_file', 'text', 'tags-file', 'tags_file', 'FILE', 'keep tags that are set at run time'],

@@ -24,9 +24,6 @@ const peers = listOf(
     ),
 ).prefault([])
 
-/** The maximum of `key_grace`: 30 days. Few members are offline for longer, and a removed key must not work for ever. */
-const KEY_GRACE_MS_MAX = 30 * 24 * 3_600_000
-
 /** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */
 export const cluster = section({
   engine: z
@@ -90,13 +87,6 @@ export const cluster = section({
     .describe(
       "Serf's keyring file: a JSON list of base64 keys, the primary key first. If the file is damaged, the " +
         'agent uses its last good copy, `FILE.last-good`.',
-    ),
-  key_grace: duration
-    .refine(ms => ms <= KEY_GRACE_MS_MAX, 'takes at most 720h')
-    .prefault('0s')
-    .describe(
-      'How long a member that was offline can still join with a removed key. During this time, anybody with ' +
-        'that key can join, read gossip and get the current keys.',
     ),
   snapshot: path
     .optional()

@@ -102,7 +102,6 @@ function serfConfigOf({ node, cluster }: NodeSettings, tags: Record<string, stri
     queryResponseBytesMax: cluster.query_response_size_limit,
     resolveConflicts: !cluster.disable_name_resolution,
     keyringPath: cluster.keyring,
-    keyGraceMs: cluster.key_grace,
     advertise: cluster.advertise,
     keyring: cluster.keys && new Keyring([...cluster.keys]),
   }

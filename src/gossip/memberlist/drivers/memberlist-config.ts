@@ -38,14 +38,11 @@ export interface MemberlistConfig {
  * events, and must not throw.
  */
 export interface MemberlistDelegate extends Delegate {
-  /** @param usesRetiredKey true if only a retired key could decrypt the message */
-  userMessage(body: Uint8Array, usesRetiredKey: boolean): void
+  userMessage(body: Uint8Array): void
   mergeState(state: Uint8Array, join: boolean, peerIp: string): void
   changed(change: MemberChange, member: Member): void
   conflict(existing: Member, other: Address): void
   pingDone(member: Member, rttMs: number, payload: Uint8Array | undefined): void
-  /** Called if only a retired key could decrypt a packet: the sender missed a key rotation. */
-  retiredKeyUsed?(from: Address, key: Uint8Array): void
 }
 
 export interface MemberlistDeps extends Deps {

@@ -105,24 +105,6 @@ test('a user message reaches the delegate of the other node', async () => {
   expect([...(await arrived.promise)]).toEqual([3, 1, 2])
 })
 
-test('the delegate learns that only a retired key could decrypt a message', async () => {
-  const [old, fresh] = [new Uint8Array(16).fill(1), new Uint8Array(16).fill(2)]
-  const keyring = new Keyring([fresh, old])
-  keyring.retire(old)
-  const heard: boolean[] = []
-  const both = deferred<void>()
-  const userMessage: MemberlistDelegate['userMessage'] = (_, usesRetiredKey) => {
-    if (heard.push(usesRetiredKey) === 2) both.resolve()
-  }
-  await using a = await start({ name: 'a', keyring }, { userMessage })
-  const to = { ip: '127.0.0.1', port: a.boundPort }
-  await using stale = await start({ name: 'stale', keyring: new Keyring([old]) })
-  await using present = await start({ name: 'present', keyring: new Keyring([fresh]) })
-  for (const sender of [stale, present]) sender.sendUser(to, Uint8Array.of(3, 1, 2))
-  await both.promise
-  expect(new Set(heard)).toEqual(new Set([true, false]))
-})
-
 test('a node refuses data that it cannot decrypt, on both sockets', async () => {
   await using a = await start({ name: 'a', keyring: new Keyring([new Uint8Array(16)]) })
   await using b = await start({ name: 'b' })

@@ -105,13 +105,12 @@ export class Memberlist implements AsyncDisposable {
       ...this.#streamConfig,
       timeoutMs: this.#tcpTimeoutMs,
       isMember: ip => this.members().some(member => member.ip === ip && isUp(member)),
-      handleMessage: (message, usesRetiredKey, ip) =>
-        this.#handleStreamMessage(message, usesRetiredKey, ip),
+      handleMessage: (message, ip) => this.#handleStreamMessage(message, ip),
       handleError: (reason, peer, thrown) => this.#handleStreamError(reason, peer, thrown),
     })
     this.#packets = new PacketSocket(sockets.udp, {
       ...this.#streamConfig,
-      handlePacket: (parts, from, retiredKey) => this.#handlePacket(parts, from, retiredKey),
+      handlePacket: (parts, from) => this.#handlePacket(parts, from),
       handleInvalid: (thrown, from) => this.#handleInvalidPacket(thrown, from),
       handleSendError: (failure, node) => this.#handleSendError(failure, node),
     })
@@ -208,12 +207,6 @@ export class Memberlist implements AsyncDisposable {
     const member = node === undefined ? undefined : this.#swim.member(node)
     const crc = member !== undefined && understandsCrc(member)
     this.#packets.send({ to, parts: [encodeMessage({ type: 'user', body })], crc })
-  }
-
-  /** Like `sendUser`, but encrypts with this key instead of the primary key. */
-  sendUserWithKey(key: Uint8Array, to: Address, body: Uint8Array): void {
-    // Sends no checksum, because the receiver may be too old for it.
-    this.#packets.send({ to, parts: [encodeMessage({ type: 'user', body })], crc: false }, key)
   }
 
   /**
@@ -317,16 +310,12 @@ export class Memberlist implements AsyncDisposable {
     return refused
   }
 
-  #handleStreamMessage(
-    message: StreamMessage,
-    usesRetiredKey: boolean,
-    peerIp: string,
-  ): StreamResponse {
+  #handleStreamMessage(message: StreamMessage, peerIp: string): StreamResponse {
     if (this.#isPaused) return {}
     const { delegate, log } = this.#deps
     switch (message.type) {
       case 'user':
-        delegate.userMessage(message.body, usesRetiredKey)
+        delegate.userMessage(message.body)
         return {}
       case 'ping':
         return { answer: this.#swim.answerStreamPing(message) }
@@ -349,11 +338,10 @@ export class Memberlist implements AsyncDisposable {
     if (!this.#isPaused) this.#perform(this.#swim.tick(this.#deps.clock.nowMs()))
   }
 
-  #handlePacket(parts: Uint8Array[], from: Address, retiredKey: Uint8Array | undefined): void {
+  #handlePacket(parts: Uint8Array[], from: Address): void {
     if (this.#isPaused) return
     this.#unknownKeySenders.remove(from.ip)
-    this.#perform(this.#swim.receive(parts, from, this.#deps.clock.nowMs()), retiredKey !== undefined)
-    if (retiredKey !== undefined) this.#deps.delegate.retiredKeyUsed?.(from, retiredKey)
+    this.#perform(this.#swim.receive(parts, from, this.#deps.clock.nowMs()))
   }
 
   #handleInvalidPacket(thrown: unknown, from: Address): void {
@@ -371,13 +359,12 @@ export class Memberlist implements AsyncDisposable {
     return this.members().find(member => member.ip === ip && member !== this.local)?.name
   }
 
-  /** @param usesRetiredKey true if only a retired key could decrypt the received packet */
-  #perform(effects: readonly SwimEffect[], usesRetiredKey = false): void {
-    for (const effect of effects) this.#performOne(effect, usesRetiredKey)
+  #perform(effects: readonly SwimEffect[]): void {
+    for (const effect of effects) this.#performOne(effect)
     this.#tickTimer.schedule(this.#swim.nextTickMs())
   }
 
-  #performOne(effect: SwimEffect, usesRetiredKey: boolean): void {
+  #performOne(effect: SwimEffect): void {
     const { delegate, log } = this.#deps
     switch (effect.kind) {
       case 'send':
@@ -389,7 +376,7 @@ export class Memberlist implements AsyncDisposable {
       case 'changed':
         return delegate.changed(effect.change, effect.member)
       case 'user':
-        return delegate.userMessage(effect.body, usesRetiredKey)
+        return delegate.userMessage(effect.body)
       case 'conflict':
         return delegate.conflict(effect.existing, effect.other)
       case 'ping-done':

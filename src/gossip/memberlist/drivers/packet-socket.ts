@@ -4,12 +4,7 @@ import type { OutgoingPacket } from '../swim-types.ts'
 import { openPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
 
 export interface PacketSocketConfig extends SealOptions {
-  /** @param retiredKey set if only this retired key could decrypt the packet */
-  readonly handlePacket: (
-    parts: Uint8Array[],
-    from: Address,
-    retiredKey: Uint8Array | undefined,
-  ) => void
+  readonly handlePacket: (parts: Uint8Array[], from: Address) => void
   readonly handleInvalid: (thrown: unknown, from: Address) => void
   /** @param node the receiver's name, if it is a known member */
   readonly handleSendError: (failure: unknown, node: string | undefined) => void
@@ -32,16 +27,13 @@ export class PacketSocket {
     socket.on('error', failure => config.handleSendError(failure, undefined))
   }
 
-  /**
-   * Sends messages over UDP.
-   * @param key encrypts the packet instead of the primary key
-   */
-  send({ to, parts, crc, node }: OutgoingPacket, key?: Uint8Array): void {
+  /** Sends messages over UDP. */
+  send({ to, parts, crc, node }: OutgoingPacket): void {
     if (this.#isStopped) return
     const { handleSendError } = this.#config
     const ip = to.ip.includes(':') ? to.ip : this.#ipv4Prefix + to.ip
     try {
-      for (const packet of sealPacket(parts, { ...this.#config, crc, key })) {
+      for (const packet of sealPacket(parts, { ...this.#config, crc })) {
         this.#socket.send(packet, to.port, ip, failure => {
           if (failure !== null) handleSendError(failure, node)
         })
@@ -59,15 +51,11 @@ export class PacketSocket {
   #receive(packet: Uint8Array, from: Address): void {
     const { keyring, handlePacket, handleInvalid } = this.#config
     let parts: Uint8Array[]
-    let retiredKey: Uint8Array | undefined
-    const onRetired = (key: Uint8Array) => {
-      retiredKey = key
-    }
     try {
-      parts = openPacket(packet, { keyring, onRetired })
+      parts = openPacket(packet, { keyring })
     } catch (thrown) {
       return handleInvalid(thrown, from)
     }
-    handlePacket(parts, from, retiredKey)
+    handlePacket(parts, from)
   }
 }

@@ -19,12 +19,7 @@ export interface StreamResponse {
 export interface StreamServerConfig extends StreamConfig {
   readonly timeoutMs: number
   readonly isMember: (ip: string) => boolean
-  /** @param usesRetiredKey true if only a retired key could decrypt the message */
-  readonly handleMessage: (
-    message: StreamMessage,
-    usesRetiredKey: boolean,
-    peerIp: string,
-  ) => StreamResponse
+  readonly handleMessage: (message: StreamMessage, peerIp: string) => StreamResponse
   /** @param thrown the error, if the message could not be read */
   readonly handleError: (reason: string, peer: string | undefined, thrown?: unknown) => void
 }
@@ -53,11 +48,7 @@ export class StreamServer {
 
   #accept(socket: Socket): void {
     const { keyring, clock, timeoutMs, handleError } = this.#config
-    let retiredKey: Uint8Array | undefined
-    const onRetired = (key: Uint8Array) => {
-      retiredKey = key
-    }
-    const reader = new StreamReader({ keyring, onRetired })
+    const reader = new StreamReader({ keyring })
     const peer = peerOf(socket)
     this.#sockets.set(socket, 0)
     const deadline = clock.after(timeoutMs, () => socket.destroy())
@@ -71,7 +62,7 @@ export class StreamServer {
       if (socket.destroyed) return
       const message = this.#read(reader, chunk, socket)
       if (socket.destroyed) return // the message was invalid
-      if (message !== undefined) this.#respond(socket, message, retiredKey)
+      if (message !== undefined) this.#respond(socket, message)
     })
   }
 
@@ -106,21 +97,13 @@ export class StreamServer {
     }
   }
 
-  /**
-   * Handles a message, sends the answer if there is one, and closes the connection.
-   * @param retiredKey set if the message was encrypted with this retired key. The answer then uses the
-   *   same key
-   */
-  #respond(socket: Socket, message: StreamMessage, retiredKey: Uint8Array | undefined): void {
+  /** Handles a message, sends the answer if there is one, and closes the connection. */
+  #respond(socket: Socket, message: StreamMessage): void {
     const peerIp = peerOf(socket) ?? ''
-    const { answer, afterAnswer } = this.#config.handleMessage(
-      message,
-      retiredKey !== undefined,
-      peerIp,
-    )
+    const { answer, afterAnswer } = this.#config.handleMessage(message, peerIp)
     try {
       if (answer === undefined) socket.end()
-      else socket.end(encodeStream(answer, { ...this.#config, key: retiredKey }))
+      else socket.end(encodeStream(answer, this.#config))
     } catch (thrown) {
       this.#refuse(socket, messageOf(thrown))
     }

@@ -35,9 +35,6 @@ export function isUndecryptable(thrown: unknown): boolean {
   return false
 }
 
-/** Called with a retired key if only this key could decrypt a message. */
-export type OnRetiredKey = (key: Uint8Array) => void
-
 /**
  * Decrypts a payload of version 1 or 0. Version 0 pads the plaintext to 16-byte blocks.
  * @throws CodecError with memberlist's error message
@@ -45,7 +42,6 @@ export type OnRetiredKey = (key: Uint8Array) => void
 export function decryptPayload(
   payload: Uint8Array,
   keyring: Keyring,
-  onRetired?: OnRetiredKey,
   aad: Uint8Array = NO_BYTES,
 ): Uint8Array {
   const version = payload[0]
@@ -54,10 +50,9 @@ export function decryptPayload(
   const bytesMin = version === 0 ? ENCRYPTION_OVERHEAD_BYTES + 16 : ENCRYPTION_OVERHEAD_BYTES
   if (payload.length < bytesMin)
     throw new CodecError(`Payload is too small to decrypt: ${payload.length}`)
-  for (const key of [...keyring.keys, ...keyring.retired]) {
+  for (const key of keyring.keys) {
     const plaintext = decryptWith(key, payload, aad)
     if (plaintext === undefined) continue
-    if (keyring.retired.includes(key)) onRetired?.(key)
     return version === 0 ? removePadding(plaintext) : plaintext
   }
   throw new UndecryptableError('No installed keys could decrypt the message')

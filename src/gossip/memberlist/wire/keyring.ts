@@ -13,7 +13,6 @@ export class KeyringError extends MusterError {
  */
 export class Keyring {
   #keys: readonly Uint8Array[] = []
-  #retired: readonly Uint8Array[] = []
 
   /** @throws KeyringError unless each key has 16, 24 or 32 bytes. Duplicates are dropped. */
   constructor(keys: readonly Uint8Array[]) {
@@ -28,15 +27,6 @@ export class Keyring {
     return this.#keys
   }
 
-  /**
-   * The removed keys that can still decrypt, oldest first. They are not in `keys`. A member that was
-   * down during a key rotation has only a retired key. That member is sent the new keys, encrypted with
-   * the retired key.
-   */
-  get retired(): readonly Uint8Array[] {
-    return this.#retired
-  }
-
   has(key: Uint8Array): boolean {
     return this.#keys.some(other => isSameKey(other, key))
   }
@@ -47,7 +37,6 @@ export class Keyring {
     if (!this.has(key) && this.#keys.length >= KEYS_MAX)
       throw new KeyringError(`the keyring is full, with ${KEYS_MAX} keys; remove one first`)
     if (!this.has(key)) this.#keys = [...this.#keys, new Uint8Array(key)]
-    this.dropRetired(key)
   }
 
   /** Makes an installed key the primary key. */
@@ -63,27 +52,11 @@ export class Keyring {
       throw new KeyringError('Removing the primary key is not allowed')
     this.#keys = this.#keys.filter(other => !isSameKey(other, key))
   }
-
-  /** Removes a key, but still decrypts with it. @throws KeyringError for the primary key */
-  retire(key: Uint8Array): void {
-    this.remove(key)
-    this.dropRetired(key) // so that the key becomes the newest one
-    this.#retired = [...this.#retired, new Uint8Array(key)].slice(-RETIRED_MAX)
-  }
-
-  dropRetired(key: Uint8Array): void {
-    this.#retired = this.#retired.filter(other => !isSameKey(other, key))
-  }
 }
 
 /** Each key is tried on each packet of a stranger, and any member can install keys. */
 const KEYS_MAX = 64
 const KEY_LENGTHS = [16, 24, 32]
-/**
- * The maximum number of retired keys. It limits the work, because all of them are tried if no other key
- * decrypts a message.
- */
-const RETIRED_MAX = 8
 
 function isSameKey(a: Uint8Array, b: Uint8Array): boolean {
   return a.length === b.length && timingSafeEqual(a, b)

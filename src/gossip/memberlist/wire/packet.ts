@@ -1,7 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { assert, MusterError, messageOf, type Random } from '../../../base/tools/index.ts'
 import { CodecError, concat } from '../../../base/codec/index.ts'
-import { decryptPayload, encryptPayload, NONCE_BYTES, type OnRetiredKey } from './encryption.ts'
+import { decryptPayload, encryptPayload, NONCE_BYTES } from './encryption.ts'
 import type { Keyring } from './keyring.ts'
 import { compress, decompress, MessageType } from './messages.ts'
 
@@ -23,8 +23,6 @@ export interface SealOptions {
   readonly compress: boolean
   /** The encryption keys. Without keys, messages are not encrypted. */
   readonly keyring?: Keyring | undefined
-  /** A key that encrypts instead of the keyring's primary key. */
-  readonly key?: Uint8Array | undefined
   readonly random: Random
 }
 
@@ -43,7 +41,6 @@ interface PacketOptions extends SealOptions {
 
 export interface OpenOptions {
   readonly keyring?: Keyring | undefined
-  readonly onRetired?: OnRetiredKey | undefined
 }
 
 /**
@@ -112,7 +109,7 @@ function sealGroup(group: readonly Uint8Array[], options: PacketOptions): Uint8A
   const compressed = options.compress ? compress(message) : message
   const shorter = compressed.length < message.length ? compressed : message
   const body = options.crc ? concat([crcHeader(shorter), shorter]) : shorter
-  const key = options.key ?? options.keyring?.primary
+  const key = options.keyring?.primary
   return key === undefined
     ? body
     : encryptPayload(body, { key, nonce: options.random.bytes(NONCE_BYTES) })
@@ -124,10 +121,10 @@ function crcHeader(message: Uint8Array): Uint8Array {
   return header
 }
 
-function decrypt(packet: Uint8Array, { keyring, onRetired }: OpenOptions): Uint8Array {
+function decrypt(packet: Uint8Array, { keyring }: OpenOptions): Uint8Array {
   if (keyring?.primary === undefined) return packet
   try {
-    return decryptPayload(packet, keyring, onRetired)
+    return decryptPayload(packet, keyring)
   } catch (cause) {
     if (!(cause instanceof CodecError)) throw cause
     throw new PacketRefusedError(`Decrypt packet failed: ${cause.message}`, { cause })

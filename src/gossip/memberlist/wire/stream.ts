@@ -41,7 +41,7 @@ export class StreamRefusedError extends PacketRefusedError {
 export function sealStream(message: Uint8Array, options: SealOptions): Uint8Array {
   assert(message.length > 0, 'an empty message would crash peers')
   const body = options.compress ? compress(message) : message
-  const key = options.key ?? options.keyring?.primary
+  const key = options.keyring?.primary
   if (key === undefined) return body
   const length = body.length + ENCRYPTION_OVERHEAD_BYTES
   if (length > MESSAGE_BYTES_MAX)
@@ -117,7 +117,7 @@ export class StreamReader {
   }
 
   #decrypt(bytes: Uint8Array): Uint8Array {
-    const { keyring, onRetired } = this.#options
+    const { keyring } = this.#options
     if (keyring?.primary === undefined)
       throw new StreamRefusedError('Remote state is encrypted and encryption is not configured', {
         cause: new UndecryptableError('this node has no key'),
@@ -129,9 +129,7 @@ export class StreamReader {
     const end = HEADER_BYTES + length
     if (bytes.length < end) throw new NeedMoreError(end - bytes.length)
     const header = bytes.subarray(0, HEADER_BYTES)
-    return refuseInvalid(() =>
-      decryptPayload(bytes.subarray(HEADER_BYTES, end), keyring, onRetired, header),
-    )
+    return refuseInvalid(() => decryptPayload(bytes.subarray(HEADER_BYTES, end), keyring, header))
   }
 
   #append(chunk: Uint8Array): void {

@@ -10,7 +10,6 @@ import { type Coordinate, decodePingPayload, encodePingPayload } from './coordin
 import { Coordinates } from './coordinates.ts'
 import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
 import type { SerfState } from '../gossip-backend.ts'
-import { isKeyQuery } from '../keys/key-query.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
 import { type IntentOutcome, MemberTable } from './member-table.ts'
@@ -142,12 +141,8 @@ export class SerfCore {
     return [warning("ignored a member's invalid coordinate or round trip time", fields)]
   }
 
-  /**
-   * Handles a Serf message from another node.
-   * @param hasRetiredKey true if the message was encrypted with a retired key. Then key queries and
-   *   relays are ignored, because an attacker could replay old messages to install the key again
-   */
-  receive(body: Uint8Array, nowMs: number, hasRetiredKey = false): SerfEffect[] {
+  /** Handles a Serf message from another node. */
+  receive(body: Uint8Array, nowMs: number): SerfEffect[] {
     if (body.length === 0) return []
     const message = ifValid(() => decodeSerfMessage(body))
     if (message === undefined)
@@ -159,12 +154,11 @@ export class SerfCore {
       case 'userEvent':
         return this.events.receive(message, body)
       case 'query':
-        if (hasRetiredKey && isKeyQuery(message.name)) return []
         return this.queries.receive(message, body, nowMs)
       case 'queryResponse':
         return this.queries.receiveResponse(message, nowMs)
       case 'relay':
-        return hasRetiredKey ? [] : this.queries.forward(message)
+        return this.queries.forward(message)
       default:
         return [warning('ignored an unexpected type of message', { type: message.type })]
     }

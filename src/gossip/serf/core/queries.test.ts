@@ -267,34 +267,3 @@ test('a list of keys that is too long is shortened, and says how many keys it sh
     `truncated key list response, showing first ${answer.keys?.length} of 60 keys`,
   )
 })
-
-test('queries for a single node share one Lamport time and are not gossiped', () => {
-  const c = core(['a'])
-  const all = ['_serf_install-key', '_serf_use-key'].map(name => ({ name, payload: NONE }))
-  const sent = () => c.queries.encodeDirect(all).map(bytes => decodeSerfMessage(bytes) as QueryMessage)
-  const [first, second] = [sent(), sent()]
-  expect(first.map(({ flags }) => flags)).toEqual([QueryFlag.noBroadcast, QueryFlag.noBroadcast])
-  expect(new Set(first.map(({ id }) => id)).size).toBe(2)
-  expect([...first, ...second].map(({ ltime }) => ltime - (first[0]?.ltime ?? 0))).toEqual([0, 0, 1, 1])
-  expect(gossiped(c)).toEqual([])
-})
-
-test('key queries and relays that were encrypted with a removed key are ignored, since they may be recordings', () => {
-  const c = core(['a'])
-  const stale = (query: Partial<QueryMessage>) =>
-    c.receive(encodeSerfMessage({ ...asked, ...query }), 0, true)
-  for (const name of ['_serf_install-key', '_serf_use-key', '_serf_remove-key'])
-    expect(stale({ name })).toEqual([])
-  const relay: Relay = {
-    type: 'relay',
-    destAddr: { ip: Uint8Array.of(10, 0, 0, 3), port: 7946, zone: '' },
-    destName: 'x',
-    inner: NONE,
-  }
-  expect(c.receive(encodeSerfMessage({ ...relay, inner: encodeSerfMessage(asked) }), 0, true)).toEqual(
-    [],
-  )
-  expect(gossiped(c)).toEqual([])
-  expect(kinds(stale({ id: 3 }))).toEqual(['query'])
-  expect(kinds(receive(c, { name: '_serf_use-key' }))).toContain('key-query') // encrypted with the current key
-})

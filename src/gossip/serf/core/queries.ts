@@ -123,20 +123,6 @@ export class Queries {
     return { ltime, id, deadlineMs, effects }
   }
 
-  /**
-   * Encodes queries that are sent directly to one node, and are not gossiped further. All these queries
-   * share one Lamport time. With a new time for each query, the clock could run so far ahead that the
-   * queries of other nodes look too old.
-   * @returns an empty list if this node is not in its own member list yet
-   */
-  encodeDirect(queries: readonly QueryParams[]): Uint8Array[] {
-    const self = this.#members.get(this.#config.name)
-    if (self === undefined) return []
-    const messages = queries.map(params => this.#createMessage(params, self, this.#defaultTimeoutMs()))
-    this.clock.increment()
-    return messages.map(message => encodeSerfMessage({ ...message, flags: QueryFlag.noBroadcast }))
-  }
-
   /** Ignores further answers to a query of this node. */
   end(ltime: LTime): void {
     this.#sent.delete(ltime)

@@ -27,8 +27,6 @@ export const SERF_DEFAULTS = {
   queryResponseBytesMax: 1024,
   /** If two nodes have the same name, the members vote, and the loser stops gossiping. */
   resolveConflicts: true,
-  /** How long a removed key stays valid, so that members that were offline can still rejoin with it. */
-  keyGraceMs: 0,
 }
 
 export interface SerfConfig extends Partial<typeof SERF_DEFAULTS> {

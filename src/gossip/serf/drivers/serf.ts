@@ -34,10 +34,8 @@ import { encodeTags, type Tags } from '../tags.ts'
 import { JoinQueue } from './join-queue.ts'
 import { answerKeyQuery } from '../keys/drivers/key-answers.ts'
 import { rejoin } from './rejoin.ts'
-import type { RetiredKeys } from '../keys/drivers/retired-keys.ts'
 import type { CompleteSerfConfig } from './serf-config.ts'
 import type { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
-import { KeyRepair } from '../keys/drivers/key-repair.ts'
 
 /**
  * The maximum number of `untrusted-packets` alerts. A public address receives packets from many
@@ -62,8 +60,6 @@ export class Serf implements GossipBackend {
   readonly #deps: Deps
   readonly #core: SerfCore
   readonly #snapshotFile: SnapshotFile | undefined
-  readonly #retiredKeys: RetiredKeys | undefined
-  readonly #keyRepair: KeyRepair
   readonly #events: Listeners<SerfEvent>
   readonly #changes: Listeners
   /** The answers to this node's running queries, by the Lamport time of the query. */
@@ -100,29 +96,16 @@ export class Serf implements GossipBackend {
   /** The last time of each IP address whose push/pull had a Lamport clock that no ring reaches. */
   readonly #poisonedAtMs = new Map<string, number>()
 
-  /**
-   * @param retiredKeys the removed keys that can still decrypt. Undefined if gossip is not encrypted,
-   *   or if removed keys have no grace time
-   */
   constructor(
     config: CompleteSerfConfig,
     deps: Deps,
     core: SerfCore,
     snapshotFile: SnapshotFile | undefined,
-    retiredKeys: RetiredKeys | undefined,
   ) {
     this.#config = config
     this.#deps = deps
     this.#core = core
     this.#snapshotFile = snapshotFile
-    this.#retiredKeys = retiredKeys
-    const thisNode = {
-      keyring: config.keyring,
-      encode: (queries: readonly QueryParams[]) => core.queries.encodeDirect(queries),
-      send: (key: Uint8Array, to: Address, body: Uint8Array) =>
-        this.#memberlist?.sendUserWithKey(key, to, body),
-    }
-    this.#keyRepair = new KeyRepair(thisNode, deps)
     this.#tags = config.tags
     this.#tickTimer = new TickTimer(deps.clock, () => {
       if (core.state !== 'shutdown') this.#perform(core.tick(this.#nowMs()))
@@ -140,8 +123,7 @@ export class Serf implements GossipBackend {
       broadcasts: (overhead, budget) => core.broadcasts(overhead, budget),
       queued: () => core.queued,
       localState: () => core.localState(),
-      userMessage: (body, hasRetiredKey) =>
-        this.#perform(core.receive(body, this.#nowMs(), hasRetiredKey)),
+      userMessage: body => this.#perform(core.receive(body, this.#nowMs())),
       mergeState: (state, isJoin, peerIp) => {
         const effects = core.mergeState(state, isJoin, this.#nowMs())
         this.#poisonedAtMs.delete(peerIp)
@@ -157,7 +139,6 @@ export class Serf implements GossipBackend {
         void this.#confirmConflict(member.name, member, rival)
         this.#perform(core.conflict(member.name, rival, this.#nowMs()))
       },
-      retiredKeyUsed: (from, key) => this.#keyRepair.handleRetiredKey(from, key),
       pingDone: (member, rttMs, payload) => this.#perform(core.pingDone(member.name, rttMs, payload)),
     }
   }
@@ -365,8 +346,6 @@ export class Serf implements GossipBackend {
   async #stop(): Promise<void> {
     this.#core.state = 'shutdown'
     this.#stopping.abort()
-    this.#keyRepair.close()
-    this.#retiredKeys?.close()
     this.#tickTimer.stop()
     this.#changeTimer.stop()
     for (const answers of this.#answerFeeds.values()) answers.end()
@@ -537,7 +516,7 @@ export class Serf implements GossipBackend {
   async #answerKeyQuery(query: ReceivedQuery): Promise<void> {
     const fits = (payload: Uint8Array) => this.#core.queries.responseFits(query.message, payload)
     await this.#logErrors('could not answer a key query', async () =>
-      this.#respond(query, await answerKeyQuery(query.message, this.#config, fits, this.#retiredKeys)),
+      this.#respond(query, await answerKeyQuery(query.message, this.#config, fits)),
     )
   }
 

@@ -4,9 +4,8 @@ import { SerfCore } from '../core/core.ts'
 import { Snapshot } from '../snapshot/snapshot.ts'
 import { encodeTags } from '../tags.ts'
 import { repairKeyringFile } from '../keys/drivers/keyring-file.ts'
-import { deleteRetiredKeys, RetiredKeys } from '../keys/drivers/retired-keys.ts'
 import { Serf } from './serf.ts'
-import { type CompleteSerfConfig, SERF_DEFAULTS, type SerfConfig } from './serf-config.ts'
+import { SERF_DEFAULTS, type SerfConfig } from './serf-config.ts'
 import { SnapshotFile } from '../snapshot/drivers/snapshot-file.ts'
 
 /**
@@ -40,9 +39,7 @@ export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortS
   )
   if (keyring !== undefined && config.keyringPath !== undefined)
     await repairKeyringFile(config.keyringPath, keyring, deps.log)
-  const retiredKeys = await openRetiredKeys(config, deps)
-  scope.defer(() => retiredKeys?.close())
-  const serf = new Serf(config, deps, core, snapshotFile, retiredKeys)
+  const serf = new Serf(config, deps, core, snapshotFile)
   // The minimum, maximum and current version of memberlist's protocol, then those of Serf's.
   const versions = [1, 5, 2, 2, 5, protocol] as const
   const memberlist = await startMemberlist(
@@ -53,24 +50,4 @@ export async function startSerf(options: SerfConfig, deps: Deps, signal?: AbortS
   scope.move() // from now on, `serf` closes the files
   serf.start(memberlist, peers)
   return serf
-}
-
-/**
- * Loads the retired keys. Returns undefined if removed keys have no grace time, or if gossip is not
- * encrypted.
- */
-async function openRetiredKeys(
-  config: CompleteSerfConfig,
-  deps: Deps,
-): Promise<RetiredKeys | undefined> {
-  const { keyring, keyringPath, keyGraceMs } = config
-  if (keyring?.primary === undefined) return undefined
-  if (keyGraceMs <= 0) {
-    // An earlier run with a grace time may have left a file of retired keys.
-    if (keyringPath !== undefined) await deleteRetiredKeys(keyringPath, deps.log)
-    return undefined
-  }
-  const retiredKeys = new RetiredKeys(keyring, keyringPath, keyGraceMs, deps)
-  await retiredKeys.open()
-  return retiredKeys
 }

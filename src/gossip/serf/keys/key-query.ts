@@ -17,24 +17,20 @@ export function isKeyQuery(name: string): name is KeyQuery {
 
 /**
  * Applies a key query to the keyring.
- * @param hasGraceTime true if a removed key should still decrypt messages (`Keyring.retire`)
  * @returns the response, and whether the keyring has changed
  */
 export function applyKeyQuery(
   query: KeyQuery,
   payload: Uint8Array,
   keyring: Keyring | undefined,
-  hasGraceTime: boolean,
 ): { response: KeyResponse; hasChanged: boolean } {
   if (query === '_serf_list-keys') return { response: listKeys(keyring), hasChanged: false }
   if (keyring?.primary === undefined) return refused('No keyring to modify (encryption not enabled)')
   const key = requestedKey(payload)
   if (key === undefined) return refused('') // Serf also gives no reason
-  const mustRetire = hasGraceTime && keyring.has(key) // `retire` would add unknown keys to the keyring
   try {
     if (query === '_serf_install-key') keyring.install(key)
     else if (query === '_serf_use-key') keyring.use(key)
-    else if (mustRetire) keyring.retire(key)
     else keyring.remove(key)
     return { response: { ...EMPTY_RESPONSE, result: true }, hasChanged: true }
   } catch (failure) {

@@ -1,9 +1,8 @@
 import { assert, messageOf } from '../../../../base/tools/index.ts'
 import type { Keyring } from '../../../memberlist/index.ts'
 import { applyKeyQuery, isKeyQuery, shortenKeyList } from '../key-query.ts'
-import { encodeSerfMessage, QueryFlag, type QueryMessage } from '../../messages.ts'
+import { encodeSerfMessage, type QueryMessage } from '../../messages.ts'
 import { writeKeyringFile } from './keyring-file.ts'
-import type { RetiredKeys } from './retired-keys.ts'
 
 interface KeyringConfig {
   readonly keyring?: Keyring | undefined
@@ -15,20 +14,15 @@ interface KeyringConfig {
  * @param fits tells whether a payload is small enough for a query response
  */
 export async function answerKeyQuery(
-  { name, payload, flags }: QueryMessage,
+  { name, payload }: QueryMessage,
   config: KeyringConfig,
   fits: (payload: Uint8Array) => boolean,
-  retiredKeys?: RetiredKeys,
 ): Promise<Uint8Array> {
   assert(isKeyQuery(name), `${name} is not a key query`)
-  // A removed key can still decrypt messages for a grace time. `KeyRepair` repeats an earlier
-  // removal (with `noBroadcast`), which must not start the grace time again.
-  const hasGraceTime = retiredKeys !== undefined && (flags & QueryFlag.noBroadcast) === 0
-  const { response, hasChanged } = applyKeyQuery(name, payload, config.keyring, hasGraceTime)
+  const { response, hasChanged } = applyKeyQuery(name, payload, config.keyring)
   if (!hasChanged)
     return encodeSerfMessage(shortenKeyList(response, answer => fits(encodeSerfMessage(answer))))
   const error = await saveKeyring(config)
-  await retiredKeys?.update()
   if (error === undefined) return encodeSerfMessage(response)
   // The keyring has changed, but a restart would undo the change.
   return encodeSerfMessage({ ...response, result: false, message: error })
