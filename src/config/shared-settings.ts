@@ -131,7 +131,7 @@ const RULES: Readonly<Record<string, Rule>> = {
   'balancer.frontends.*.tls.certificates': FILE,
 
   ...copied('balancer.pools.*', 'port mode protocol check sticky send_proxy retries hold'),
-  ...copied('balancer.pools.*', 'slow_start min_servers outliers timeouts max_connections max_queue'),
+  ...copied('balancer.pools.*', 'slow_start min_servers outliers timeouts max_connections'),
   ...copied('balancer.pools.*', 'domains allow_servers slots reuse_unsafe from.ring server_tls.verify'),
   // `hash` takes an expression, which can read files and variables.
   'balancer.pools.*.balance': { ...UNKNOWN, isHarmless: value => !String(value).startsWith('hash') },

@@ -113,7 +113,6 @@ function balancerFrom(random: Random): object {
     ...maybe('check', checkFrom()),
     ...maybe('slots', 1, 30),
     ...maybe('max_connections', 1, 1_000_000),
-    ...maybe('max_queue', 1, 1_000_000),
     ...maybe('send_proxy', 'v1', 'v2'),
     ...maybe(
       'server_tls',

@@ -93,7 +93,6 @@ const SAMPLES: Readonly<Record<string, { readonly set: unknown; readonly beside?
   'pools.<name>.timeouts.server': { set: '77s' },
   'pools.<name>.timeouts.queue': { set: '7s' },
   'pools.<name>.max_connections': { set: 77 },
-  'pools.<name>.max_queue': { set: 77 },
   'pools.<name>.reuse_unsafe': { set: true },
   'pools.<name>.slots': { set: 7 },
   'pools.<name>.send_proxy': { set: 'v2' },

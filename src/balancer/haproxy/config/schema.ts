@@ -225,9 +225,6 @@ const pool = settings({
   max_connections: orNull(count(1e6).min(1)).describe(
     "Maximum number of requests that a server works on at one time. Others wait in the queue. WebSockets and answers that have begun do not count. Default: the `scale.concurrency` of the pool's service, else no limit.",
   ),
-  max_queue: orNull(count(1e6).min(1)).describe(
-    'The maximum number of requests that wait for a server. Default: no limit.',
-  ),
   slots: count(10_000)
     .min(1)
     .default(20)

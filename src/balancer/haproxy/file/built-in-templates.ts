@@ -203,9 +203,6 @@ const BACKEND = `
 {{/if}}
 .endif
 {{/if}}
-{{#if maxqueue}}
-    default-server maxqueue {{maxqueue}}
-{{/if}}
 {{#if settings.slow_start}}
     default-server slowstart {{settings.slow_start}}ms
 {{/if}}`

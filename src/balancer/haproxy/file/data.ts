@@ -310,7 +310,6 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      * queue of HAProxy 3.2, so the built-in templates work around it.
      */
     isUnlimitedLeastconn: pool.balance === 'leastconn' && !pool.max_connections,
-    maxqueue: pool.max_queue,
     /** Options for each `server` line: TLS, HTTP/2, PROXY protocol. Empty, or begins with a space. */
     serverOptions: serverOptions(pool),
     serverTls: pool.server_tls !== null,
