@@ -210,7 +210,7 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
     await api.listen(address)
   } catch (cause) {
     const problem = listenProblem(cause as Error, address)
-    const text = `api.listen: cannot listen on ${formatAddress(address)}: ${problem}; choose another address with -api-addr`
+    const text = `api.listen: cannot listen on ${formatAddress(address)}: ${problem}; choose another address`
     throw new ApiListenError(text, { cause })
   }
 }

@@ -38,8 +38,7 @@ test('muster plan shows what HAProxy would refuse and exits like apply, and a te
   )
   expect(plan.code).toBe(2)
   expect((await muster(balancer, 'apply')).code).toBe(plan.code)
-  expect((await muster(balancer, 'apply', '--dry-run')).code).toBe(plan.code)
-  expect((await muster(balancer, 'apply', '--dry-run', '-o', 'json')).code).toBe(plan.code)
+  expect((await muster(balancer, 'plan', '-o', 'json')).code).toBe(plan.code)
   writeFileSync(template, '# nobody could connect\n')
   expect(await muster(balancer, 'apply')).toMatchObject({
     code: 2,

@@ -1,10 +1,11 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
-import { socketOf } from '../options/api-options.ts'
-import { type ChangeOptions, DIFF_OPTION, queryOf } from '../options/plan-options.ts'
+import { type ApiOptions, socketOf } from '../options/api-options.ts'
+import { DIFF_OPTION } from '../options/plan-options.ts'
+import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { interruptSignal, printMessage } from '../output/output.ts'
-import { hasBalancer, printResult } from '../output/plan-text.ts'
+import { hasBalancer, type PlanTextOptions, printResult } from '../output/plan-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { printReleaseLeftOut, releaseAndReport } from './release.ts'
 import { waitAndReport } from './restart.ts'
@@ -14,7 +15,6 @@ import { printable } from '../output/table.ts'
 export const command: CommandSpec = {
   options: [
     DIFF_OPTION,
-    option('--dry-run', 'the same as muster plan'),
     option('--plan <ID>', 'apply only if the plan still has this id'),
     option('--reload', 'reload HAProxy even if nothing differs, for example after its upgrade'),
     option('--release', 'first run the command release of each service that gets a new instance'),
@@ -28,7 +28,7 @@ export const command: CommandSpec = {
 /** Matches the paths of the settings that can change where a pool gets its list of servers. */
 const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
 
-interface ApplyOptions extends ChangeOptions {
+interface ApplyOptions extends ApiOptions, PlanTextOptions {
   readonly plan?: string
   readonly reload?: boolean
   readonly release?: boolean
@@ -42,8 +42,8 @@ export async function runApply(options: ApplyOptions): Promise<void> {
     throw new UsageError(
       '--plan: the id is empty; muster plan prints it. Without --plan, the current plan is applied',
     )
-  const query = { ...queryOf(options), reload: options.reload, plan: options.plan }
-  if (options.release === true && options.dryRun !== true && !(await runReleases(options))) return
+  const query = { user: userName(), reload: options.reload, plan: options.plan }
+  if (options.release === true && !(await runReleases(options))) return
   const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
   await printResult(result, options)
   const { newInstances = [], releases = [] } = result.plan

@@ -18,7 +18,7 @@ import {
 import { ownIps, shellDirectory } from '../init/host.ts'
 import { nextCommand } from '../init/next-command.ts'
 import { DEFAULTS } from '../init/options.ts'
-import { KEY_OPTIONS, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
+import { KEY_FILE_OPTION, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { sourceFile, thisHost } from '../host/import-host.ts'
 import { unitState } from '../host/systemd.ts'
@@ -29,7 +29,7 @@ export const command: CommandSpec = {
   options: [
     option('-d, --dir <DIR>', 'where to write (default: /etc/muster as root, else here)'),
     listOption('--join <ADDRESS>', 'a host that runs Muster already'),
-    ...KEY_OPTIONS,
+    KEY_FILE_OPTION,
     option('--pool <NAME>', 'the pool of the balancers that gets the services with a port'),
     option('--accept-differences', 'go on, although lines that are left out change what happens'),
     option('--dry-run', 'print the new files without their secrets, and write nothing'),
@@ -199,7 +199,7 @@ function newFiles(
     join: peers,
     pool,
     force = false,
-  }: ImportOptions & { balancerKey?: string | undefined },
+  }: ImportOptions & { key?: string | undefined; balancerKey?: string | undefined },
 ): Files {
   const [path, templatePath] = [join(directory, 'muster.yaml'), join(directory, TEMPLATE)]
   const yaml = addToMusterYaml(imported, {

@@ -16,7 +16,7 @@ import { DEFAULTS, defaultPort, type InitOptions, parseScale } from '../init/opt
 import type { Setup } from '../init/plan.ts'
 import { READY_OPTIONS } from '../init/sentences.ts'
 import { waitForActive, waitForStart } from '../init/start.ts'
-import { KEY_OPTIONS, givenKeys, type KeyOptions } from '../options/key-input.ts'
+import { KEY_FILE_OPTION, givenKeys, type KeyOptions } from '../options/key-input.ts'
 import { EXIT } from '../output/exit.ts'
 import { scaleTextWithAlerts } from '../output/scale-text.ts'
 import {
@@ -70,7 +70,7 @@ export const command: CommandSpec = {
     option('--ready-timeout <TIME>', 'the time that the application needs to start (default: 60s)'),
     option('--user <USER>', 'the user that runs the application (default: the owner of its directory)'),
     listOption('--join <ADDRESS>', 'a host that runs Muster already'),
-    ...KEY_OPTIONS,
+    KEY_FILE_OPTION,
     option('--name <NAME>', "this host's name in the ring (default: the host's name)"),
     option('--bind <ADDRESS>', "this host's address for the other hosts"),
     option('--listen <ADDRESS>', 'where the balancer takes requests (default: :80)'),

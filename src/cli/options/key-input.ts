@@ -4,29 +4,22 @@ import { messageOf, systemRandom } from '../../base/tools/index.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { option } from './command-spec.ts'
 
-/** The options that give the keys of the ring. */
-export const KEY_OPTIONS = [
-  option(
-    '--key-file <FILE>',
-    'has the ring key and, for a balancer, the balancer key; -: standard input',
-  ),
-  option('--key <KEY>', 'the ring key itself, which other users of this host can see in ps'),
-]
+export const KEY_FILE_OPTION = option(
+  '--key-file <FILE>',
+  'has the ring key and, for a balancer, the balancer key; -: standard input',
+)
 
 export interface KeyOptions {
-  readonly key?: string | undefined
   readonly keyFile?: string | undefined
 }
 
 /**
- * Returns the keys of `--key-file`, else that of `--key`. The file has the ring key and, for a
+ * Returns the keys of `--key-file`. The file has the ring key and, for a
  * balancer, the balancer key. @throws UsageError
  */
-export async function givenKeys({ key, keyFile }: KeyOptions) {
-  if (key !== undefined && keyFile !== undefined)
-    throw new UsageError('use --key or --key-file, not both')
-  const [ringKey, balancerKey] = keyFile === undefined ? [key] : await readKeys(keyFile)
-  return { key: ringKey, balancerKey }
+export async function givenKeys({ keyFile }: KeyOptions) {
+  const [key, balancerKey] = keyFile === undefined ? [] : await readKeys(keyFile)
+  return { key, balancerKey }
 }
 
 /**
