@@ -77,7 +77,7 @@ function manual() {
     const escaped = text.trimEnd().replaceAll('\\', '\\e').replaceAll('-', '\\-')
     return `.EX\n${escaped.replace(/^(?=[.'])/gm, '\\&')}\n.EE\n`
   }
-  const overview = muster('--help')
+  const overview = muster('help', '--all')
   const commands = overview.matchAll(/^ {2}([a-z][\w-]*)/gm) // options start with a dash
   const names = [...commands].map(([, name]) => name).filter(name => name !== 'serf' && name !== 'help')
   const sections = names.map(

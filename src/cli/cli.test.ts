@@ -61,7 +61,7 @@ test('an unknown command is refused, even with --help, and a similar command is 
     ['hold', 'drain'],
   ])
     expect(() => checkCommand(args, commands)).toThrow(
-      'unknown command "hold"; muster --help lists all commands',
+      'unknown command "hold"; muster help --all lists all commands',
     )
   expect(() => checkCommand(['dran'], commands)).toThrow('did you mean "drain"?')
 })

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
-import { wholeProgram } from './program.ts'
+import { COMMON_COMMANDS, wholeProgram } from './program.ts'
 
 const { commands } = await wholeProgram()
 const lines = readFileSync(new URL('../../docs/reference/commands.md', import.meta.url), 'utf8').split(
@@ -22,7 +22,12 @@ function flagsOf(name: string): string[] {
     .flatMap(({ short, long }) => [short, long?.replace('--', '-')].filter(flag => flag !== undefined))
 }
 
-test('docs/reference/commands.md has the groups of muster --help, in their order', () => {
+test('docs/reference/commands.md begins with the commands of muster --help', () => {
+  const names = lines.flatMap(line => /^\| \[`muster ([a-z-]+)/.exec(line)?.[1] ?? [])
+  expect(names).toEqual(COMMON_COMMANDS)
+})
+
+test('docs/reference/commands.md has the groups of muster help --all, in their order', () => {
   const groups = new Set(commands.map(command => `## ${command.helpGroup().replace(':', '')}`))
   expect(lines.filter(line => line.startsWith('## '))).toEqual([...groups])
 })

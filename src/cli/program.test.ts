@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { MUSTER } from '../../lab/harness/programs.ts'
-import { runMuster, wholeProgram } from './program.ts'
+import { COMMON_COMMANDS, runMuster, wholeProgram } from './program.ts'
 
 const whole = await wholeProgram()
 
@@ -18,8 +18,26 @@ test('muster up reads muster.yaml of the current directory', async () => {
   expect(error).toContain('muster.yaml:1:1: unknown key "nonsense"')
 })
 
-test('muster --help lists the commands in groups, the daily ones first', () => {
-  const help = execFileSync(process.execPath, [MUSTER, '--help'], { encoding: 'utf8' })
+const outputOf = (...args: string[]) =>
+  execFileSync(process.execPath, [MUSTER, ...args], { encoding: 'utf8' })
+const commandsIn = (help: string) => help.match(/(?<=^ {2})[a-z][\w-]*/gm)
+
+test.each(['--help', 'help'])(
+  'muster %s shows the common commands, and the way to the others',
+  word => {
+    const help = outputOf(word)
+    expect(commandsIn(help)).toEqual(COMMON_COMMANDS)
+    expect(help).toContain('muster help --all')
+  },
+)
+
+test('a command that the short help leaves out is still suggested', async () => {
+  await expect(runMuster(['membrs'])).rejects.toThrow('did you mean "members"?')
+})
+
+test('muster help --all lists all commands in groups, the daily ones first', () => {
+  const help = outputOf('help', '--all')
+  expect(commandsIn(help)).toEqual([...whole.commands.map(command => command.name()), 'help'])
   expect(help).toMatch(
     /\nEvery day:\n {2}status .*\n[^]*\nThe ring:\n {2}members [^]*\nOther commands:\n/,
   )

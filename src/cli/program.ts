@@ -19,7 +19,7 @@ interface ListedCommand {
   readonly load?: () => Promise<{ readonly command: CommandSpec }>
 }
 
-/** The groups of `muster --help` and of docs/reference/commands.md, in their order. */
+/** The groups of `muster help --all` and of docs/reference/commands.md, in their order. */
 const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   "In an application's folder": [
     {
@@ -29,7 +29,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'site <command...>',
-      description: 'run any of the following commands on a host of the site',
+      description: 'run another command, such as status, on a host of the site',
       load: () => import('./commands/site.ts'),
     },
     {
@@ -246,12 +246,37 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
   ],
 }
 
+/** The commands that most people need. `muster --help` shows only these. */
+export const COMMON_COMMANDS: readonly string[] = [
+  'deploy',
+  'site',
+  'run',
+  'status',
+  'why',
+  'logs',
+  'restart',
+  'scale',
+  'dashboard',
+  'doctor',
+  'apply',
+  'init',
+]
+
 /** Runs the command that `args` name. @throws UsageError, CommanderError, and the errors of the command */
 export async function runMuster(args: readonly string[]): Promise<void> {
   const muster = await program(name => name === commandNameIn(args))
   const names = muster.commands.map(command => command.name())
   checkCommand(args, names)
+  if (!args.includes('--all')) shortenHelp(muster)
   await muster.parseAsync(args, { from: 'user' })
+}
+
+function shortenHelp(muster: Command): void {
+  const common = muster.commands.filter(command => COMMON_COMMANDS.includes(command.name()))
+  muster
+    .configureHelp({ ...muster.configureHelp(), visibleCommands: () => common })
+    .addHelpText('after', '\nAll other commands:        muster help --all')
+    .addHelpText('after', 'The options of a command:  muster COMMAND --help')
 }
 
 /** Loads all commands with their options. Only the completion needs that. */
@@ -274,7 +299,7 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
       muster.command('stage <application> <operation>'),
       (await import('./commands/stage.ts')).command,
     )
-  return muster.helpCommand('help [command]', 'print this help, or the help of a command')
+  return muster.helpCommand('help [command]', 'print the help of a command; --all lists all commands')
 }
 
 function emptyProgram(): Command {

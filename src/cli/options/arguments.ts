@@ -21,7 +21,8 @@ export function checkCommand(args: readonly string[], commands: readonly string[
   const name = args[0] === 'help' ? args[1] : args[0]
   if (name === undefined || name.startsWith('-') || name === 'help' || commands.includes(name)) return
   const similar = nearest(name, commands)
-  const hint = similar === undefined ? 'muster --help lists all commands' : `did you mean "${similar}"?`
+  const hint =
+    similar === undefined ? 'muster help --all lists all commands' : `did you mean "${similar}"?`
   throw new UsageError(`unknown command "${name}"; ${hint}`)
 }
 
