@@ -1,7 +1,9 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { configurationDocument, schemaDocument } from './document.ts'
+import { Document, parse } from 'yaml'
+import { readSite, withSecrets } from '../src/config/site.ts'
+import { COMMON_SETTINGS, configurationDocument, schemaDocument } from './document.ts'
 
 const root = fileURLToPath(new URL('../', import.meta.url))
 
@@ -12,4 +14,11 @@ test('docs/reference/configuration.md says what the schema says (to renew: npx t
 test('schema/muster.schema.json is what the agent checks (to renew: npx tsx scripts/renew.ts)', () => {
   const published: unknown = JSON.parse(readFileSync(`${root}schema/muster.schema.json`, 'utf8'))
   expect(published).toEqual(JSON.parse(schemaDocument()))
+})
+
+test("the examples of the common settings are together a valid site's file", () => {
+  const file = new Document({})
+  for (const [key, example] of COMMON_SETTINGS) file.setIn(key.split('.'), parse(example))
+  const site = readSite([{ path: 'muster.yaml', text: file.toString() }], {})
+  expect(withSecrets(site, { SHOP_API_KEY: 'a-secret' }, () => '').secrets).toEqual(['a-secret'])
 })

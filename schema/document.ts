@@ -1,6 +1,7 @@
 import * as z from 'zod'
 import { FileSchema } from '../src/config/schema.ts'
 import { SETTINGS, variableOf } from '../src/config/settings.ts'
+import { SITE_KEYS, SiteFileSchema } from '../src/config/site-file.ts'
 
 /** The part of JSON Schema that is read here. */
 export interface JsonSchema {
@@ -17,8 +18,8 @@ export interface JsonSchema {
 }
 
 /** The schema of `muster.yaml` as JSON Schema, draft 7. Takes 45 ms, so the agent does without it. */
-export function jsonSchema(): JsonSchema {
-  return z.toJSONSchema(FileSchema, {
+export function jsonSchema(schema: z.ZodType = FileSchema): JsonSchema {
+  return z.toJSONSchema(schema, {
     target: 'draft-7',
     io: 'input',
     override: dropEmptyDefault,
@@ -40,14 +41,46 @@ export function configurationDocument(): string {
   const sections = Object.entries(jsonSchema().properties ?? {}).flatMap(([key, schema]) =>
     sectionOf(key, schema),
   )
-  return `${[HEAD, ...sections, ...flagSection()].join('\n')}\n`
+  return `${[HEAD, ...commonSection(), ...siteSection(), HOST_FILE, ...sections, ...flagSection()].join('\n')}\n`
 }
+
+/** The settings that most people need: the key, an example, and its purpose. A test reads them as a site's file. */
+export const COMMON_SETTINGS = [
+  ['site.name', 'shop', 'name the application'],
+  ['site.hosts', '[root@203.0.113.10, root@203.0.113.11]', 'say where it runs'],
+  ['site.balancers', '[203.0.113.10, 203.0.113.11]', 'choose the hosts that take the requests'],
+  ['site.packages', '[nodejs, npm]', 'install packages with apt'],
+  ['services.web.build', 'npm ci --omit=dev', 'build the code'],
+  ['services.web.command', 'node app.js', 'start the service'],
+  ['services.web.domains', '[shop.example.org]', 'give it requests, with HTTPS'],
+  ['services.web.env', '{ API_KEY: "${SHOP_API_KEY}" }', 'give it variables and secrets'],
+  ['services.web.env_file', '.env.production', 'read them from a file'],
+  ['services.web.release', 'npm run migrate', 'run a migration, once in each deploy'],
+  ['services.web.ready.http', '/up', 'name a page that shows that it is ready'],
+  ['services.web.scale', '{ min: 2, max: 8 }', 'say how many replicas run'],
+  ['services.web.mem_limit', '512m', 'replace a replica that leaks memory'],
+  ['services.web.stop.timeout', '60s', 'give it more time to end its work'],
+  ['services.db.image', 'postgres:17', 'run a container'],
+  ['services.db.port', '5432', 'say where it listens'],
+  ['services.db.volumes', '["data:/var/lib/postgresql/data"]', 'keep its data'],
+  ['services.db.hosts', '[203.0.113.11]', 'keep a service on some hosts'],
+  ['balancer.pools.web.timeouts.server', '2m', 'allow pages that take more than 30 s'],
+  ['balancer.address', '203.0.113.50', 'let the balancers share an address'],
+  ['log.ship.otlp', 'http://collector:4318', 'send all logs to one place'],
+  ['notify', '/usr/local/bin/tell-the-team', 'hear of errors'],
+] as const
 
 const HEAD = `# Configuration
 
 <!-- Made from the schema by \`schema/document.ts\`. To renew: npx tsx scripts/renew.ts -->
 
-Muster reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_CONFIG_FILE\`, else \`/etc/muster/muster.yaml\`. \`-f\` and
+There are two kinds of \`muster.yaml\`. [A site's file](#a-sites-file) is in the application's repository, and \`muster deploy\` reads it.
+[A host's file](#a-hosts-file) configures one agent. With \`muster deploy\`, you need not write that one.
+`
+
+const HOST_FILE = `## A host's file
+
+The agent reads one YAML file: the one that \`-f\` names, else the one in \`MUSTER_CONFIG_FILE\`, else \`/etc/muster/muster.yaml\`. \`-f\` and
 \`-config-dir\` can be repeated. Files that end in \`.json\` are read as Serf's.
 
 - Flags beat the environment, which beats files, which beat defaults. Maps merge by key. \`join\`, \`retry_join\`, \`event_handlers\`, and a frontend's \`routes\`,
@@ -73,10 +106,37 @@ balancer:                                  # only on balancers
 \`\`\`
 `
 
+const TABLE_HEAD = ['| Key | Takes | Meaning |', '|---|---|---|']
+
+function commonSection(): string[] {
+  return [
+    '## The settings that most people need\n',
+    "All these can stand in a site's file. `web` and `db` are names that you choose. A dot in a key is one more level in YAML.\n",
+    '| Key | Example | To |',
+    '|---|---|---|',
+    ...COMMON_SETTINGS.map(([key, example, purpose]) => row(key, `\`${example}\``, purpose)),
+    '',
+  ]
+}
+
+function siteSection(): string[] {
+  const { site, ...shared } = SiteFileSchema.shape
+  const links = Object.keys(shared).map(key => `[\`${key}\`](#${key})`)
+  return [
+    "## A site's file\n",
+    `It takes these sections of a host's file: ${links.join(', ')}.`,
+    'The following keys exist only here ([deploying.md](../guides/deploying.md)).\n',
+    ...TABLE_HEAD,
+    ...rowsOf('site', jsonSchema(site)),
+    ...rowsOf('services.<name>', jsonSchema(z.object(SITE_KEYS))),
+    '',
+  ]
+}
+
 function sectionOf(key: string, schema: JsonSchema): string[] {
   const rows = rowsOf('', schema)
   const text = [`## \`${key}\`\n`, `${meaningOf(schema)}\n`]
-  return rows.length === 0 ? text : [...text, '| Key | Takes | Meaning |', '|---|---|---|', ...rows, '']
+  return rows.length === 0 ? text : [...text, ...TABLE_HEAD, ...rows, '']
 }
 
 function meaningOf({ description = '', default: usual }: JsonSchema): string {

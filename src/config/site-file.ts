@@ -49,14 +49,14 @@ const site = settings({
 })
 
 const dockerBuild = settings({
-  dockerfile: ownPath.default('Dockerfile'),
-  context: ownPath.default('.'),
-  target: line.optional(),
-  args: z.record(text, text).default({}),
+  dockerfile: ownPath.default('Dockerfile').describe('The path of the Dockerfile.'),
+  context: ownPath.default('.').describe('The folder that Docker builds from.'),
+  target: line.optional().describe('The stage to build. Default: the last.'),
+  args: z.record(text, text).default({}).describe('The values for `ARG`.'),
 })
 
 /** The keys that a service has only in this file. */
-const SITE_KEYS = {
+export const SITE_KEYS = {
   hosts: destinations.optional().describe('The hosts that run it. Default: all.'),
   build: z
     .union([line.min(1), dockerBuild], 'takes a command, or { dockerfile: Dockerfile }')
