@@ -267,7 +267,8 @@ export async function runMuster(args: readonly string[]): Promise<void> {
   const muster = await program(name => name === commandNameIn(args))
   const names = muster.commands.map(command => command.name())
   checkCommand(args, names)
-  if (!args.includes('--all')) shortenHelp(muster)
+  if (commandNameIn(args) === undefined && args.includes('--all')) return muster.outputHelp()
+  shortenHelp(muster)
   await muster.parseAsync(args, { from: 'user' })
 }
 
