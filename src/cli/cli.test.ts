@@ -269,7 +269,9 @@ test('an imported service joins a ring and a pool; without them, a command to co
     `muster import ${procfile} --force --join 10.0.0.1 --key-file ring.key --pool web`,
   )
   const key = newKey()
-  const more = { force: true, join: ['10.0.0.1'], key, pool: 'shop' }
+  const keyFile = join(dir, 'ring.key')
+  writeFileSync(keyFile, key)
+  const more = { force: true, join: ['10.0.0.1'], keyFile, pool: 'shop' }
   const second = await toldBy({}, () => runImport([procfile], { dir, ...more }))
   const yaml = readFileSync(join(dir, 'muster.yaml'), 'utf8')
   rmSync(dir, { recursive: true })

@@ -1,8 +1,9 @@
 import { apiRequest, type GenerationReport } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { type ChangeOptions, DIFF_OPTION, queryOf } from '../options/plan-options.ts'
+import { DIFF_OPTION } from '../options/plan-options.ts'
+import { userName } from '../options/user-name.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { printResult } from '../output/plan-text.ts'
+import { type PlanTextOptions, printResult } from '../output/plan-text.ts'
 import { formatTable, printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -19,7 +20,8 @@ export const command: CommandSpec = {
   run: (options, [generation]) => runRollback(options, generation),
 }
 
-interface RollbackOptions extends ChangeOptions {
+interface RollbackOptions extends ApiOptions, PlanTextOptions {
+  readonly dryRun?: boolean
   readonly list?: boolean
 }
 
@@ -30,7 +32,8 @@ export async function runRollback(options: RollbackOptions, generation?: string)
     throw new UsageError(
       `"${printable(generation)}" is not the number of a generation; muster rollback --list shows them`,
     )
-  const query = { ...queryOf(options), to: generation === undefined ? undefined : Number(generation) }
+  const to = generation === undefined ? undefined : Number(generation)
+  const query = { user: userName(), 'dry-run': options.dryRun, to }
   const result = await apiRequest(socketOf(options), 'POST /v1/rollback', query)
   await printResult(result, options)
   if (formatOf(options) === 'json' || !result.isApplied) return
