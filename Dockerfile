@@ -16,10 +16,7 @@
 # stage `agent` below, from COPY on, with `--from=muster` in place of `--from=build`.
 
 # Node 25 and newer also need the package libatomic1, which debian:bookworm-slim does not have.
-ARG BUILD_IMAGE=node:24-bookworm-slim
-ARG BASE_IMAGE=debian:bookworm-slim
-
-FROM $BUILD_IMAGE AS build
+FROM node:24-bookworm-slim AS build
 RUN apt-get update && apt-get install -y --no-install-recommends binutils tini
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
@@ -37,7 +34,7 @@ RUN mkdir bin \
   && sed '1s|.*|#!/usr/lib/muster/bin/node --|' /build/bin/muster >bin/muster \
   && chmod 755 bin/muster
 
-FROM $BASE_IMAGE AS agent
+FROM debian:bookworm-slim AS agent
 COPY --from=build /usr/lib/muster /usr/lib/muster
 # Agents with the same MUSTER_CLUSTER_DISCOVER on one network find each other. Docker kills a container
 # 10 s after `docker stop`: with a longer --stop-timeout, open requests can have more time.

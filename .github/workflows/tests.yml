@@ -3,6 +3,8 @@ name: tests
 
 on:
   push:
+    branches: ["**"] # for a tag, release.yml calls this workflow
+  workflow_call:
   pull_request:
   schedule:
     - cron: "17 2 * * *"
