@@ -24,9 +24,6 @@ const peers = listOf(
     ),
 ).prefault([])
 
-/** The maximum of `key_grace`: 30 days. Few members are offline for longer, and a removed key must not work for ever. */
-const KEY_GRACE_MS_MAX = 30 * 24 * 3_600_000
-
 /** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */
 export const cluster = section({
   engine: z
@@ -72,7 +69,7 @@ export const cluster = section({
     .optional()
     .describe(
       'The ring key, which makes a host a member: 16, 24 or 32 bytes in base64. After `muster keys --rotate`, ' +
-        'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](keys.md)).',
+        'the agent uses the newer key in `state_dir`, until you write another key here ([keys.md](../guides/keys.md)).',
     ),
   balancer_key: text
     .optional()
@@ -83,20 +80,13 @@ export const cluster = section({
   allow_commands_from: networks
     .optional()
     .describe(
-      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](keys.md#limit-what-a-member-may-do)). Default: all members.",
+      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all members.",
     ),
   keyring: path
     .optional()
     .describe(
       "Serf's keyring file: a JSON list of base64 keys, the primary key first. If the file is damaged, the " +
         'agent uses its last good copy, `FILE.last-good`.',
-    ),
-  key_grace: duration
-    .refine(ms => ms <= KEY_GRACE_MS_MAX, 'takes at most 720h')
-    .prefault('0s')
-    .describe(
-      'How long a member that was offline can still join with a removed key. During this time, anybody with ' +
-        'that key can join, read gossip and get the current keys.',
     ),
   snapshot: path
     .optional()
