@@ -55,7 +55,7 @@ const REPEAT_AFTER_MS = [30, 90, 200]
  */
 const ACK_HANDLERS_MAX = 4096
 /** While this many pings wait for an ack, a message goes only by gossip. Invented members may never ack. */
-const DIRECT_MESSAGES_MAX = 512
+const DIRECT_MESSAGES_MAX = 256
 
 /**
  * Finds failed members. Probes one member at a time (SWIM §3.1). If the member does not ack a

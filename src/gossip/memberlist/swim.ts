@@ -196,13 +196,15 @@ export class Swim {
 
   /**
    * Applies the peer's message of a push/pull.
+   * @param part the entries to apply now. The whole list is checked with the first part
    * @returns `refused`: the error if the lists are incompatible. Then nothing was applied
    */
-  merge(list: PushPull, nowMs: number): { effects: SwimEffect[]; refused?: string } {
+  merge(list: PushPull, nowMs: number, part = list.nodes): { effects: SwimEffect[]; refused?: string } {
     const atMs = this.#advance(nowMs)
-    const refused = incompatibilityError(list.nodes, () => this.#table.all())
+    const isFirst = part[0] === list.nodes[0]
+    const refused = isFirst ? incompatibilityError(list.nodes, () => this.#table.all()) : undefined
     if (refused !== undefined) return { effects: this.#takeEffects(), refused }
-    for (const entry of list.nodes) this.#membership.mergeNode(entry, atMs)
+    for (const entry of part) this.#membership.mergeNode(entry, atMs)
     return { effects: this.#takeEffects() }
   }
 

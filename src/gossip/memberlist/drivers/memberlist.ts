@@ -5,6 +5,7 @@ import {
   formatAddress,
   hasCode,
   messageOf,
+  sleep,
   TickTimer,
   withTimeout,
 } from '../../../base/tools/index.ts'
@@ -41,6 +42,8 @@ const PING_TIMEOUT_MS = 2_000
  * The number of possible sequence numbers of a ping. Go reads the number as an unsigned 32-bit integer.
  */
 const PING_NUMBERS = 2 ** 32
+/** The entries of a push/pull that are merged without a pause. 2,048 took half a second. */
+const MERGED_AT_ONCE = 250
 const UNKNOWN_KEY_WARNING =
   'dropped a packet: it is encrypted with a key that this node does not have. All hosts need the same `encrypt` ' +
   'in muster.yaml, or the same keyring file. To compare: muster keys -list. Correct the wrong one, then restart its agent'
@@ -293,21 +296,27 @@ export class Memberlist implements AsyncDisposable {
     if (answer.type === 'err') throw new ExchangeError(`${address}: remote error: ${answer.error}`)
     if (answer.type !== 'pushPull')
       throw new ExchangeError(`${address}: received ${answer.type}, expected pushPull`)
-    const refusal = this.#merge(answer, join, peer.ip)
+    const refusal = await this.#merge(answer, join, peer.ip)
     if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
   }
 
   /**
-   * Merges a peer's member list and Serf state.
+   * Merges a peer's member list and Serf state. A longer list than that of a usual ring is merged in parts,
+   * and other work goes on between them.
    * @returns the reason if the list was refused
    */
-  #merge(list: PushPull, join: boolean, peerIp: string): string | undefined {
-    if (this.#stopping.signal.aborted || this.#isPaused) return 'stopped'
-    const { effects, refused } = this.#swim.merge(list, this.#deps.clock.nowMs())
-    this.#perform(effects)
-    if (refused === undefined && list.userState.length > 0)
-      this.#deps.delegate.mergeState(list.userState, join, peerIp)
-    return refused
+  async #merge(list: PushPull, join: boolean, peerIp: string): Promise<string | undefined> {
+    const { clock, delegate } = this.#deps
+    for (let from = 0; from < list.nodes.length || from === 0; from += MERGED_AT_ONCE) {
+      if (list.nodes.length > MERGED_AT_ONCE) await sleep(clock, 0)
+      if (this.#stopping.signal.aborted || this.#isPaused) return 'stopped'
+      const part = list.nodes.slice(from, from + MERGED_AT_ONCE)
+      const { effects, refused } = this.#swim.merge(list, clock.nowMs(), part)
+      this.#perform(effects)
+      if (refused !== undefined) return refused
+    }
+    if (list.userState.length > 0) delegate.mergeState(list.userState, join, peerIp)
+    return undefined
   }
 
   #handleStreamMessage(message: StreamMessage, peerIp: string): StreamResponse {
@@ -322,11 +331,10 @@ export class Memberlist implements AsyncDisposable {
       case 'pushPull':
         return {
           answer: this.#swim.createPushPull(message.join),
-          afterAnswer: () => {
-            const refusal = this.#merge(message, message.join, peerIp)
-            if (refusal !== undefined)
-              log.warn({ reason: refusal }, 'refused the member list of a peer')
-          },
+          afterAnswer: () =>
+            void this.#merge(message, message.join, peerIp).then(
+              reason => reason && log.warn({ reason }, 'refused the member list of a peer'),
+            ),
         }
       default:
         this.#handleStreamError(`unexpected ${message.type}`, undefined)
