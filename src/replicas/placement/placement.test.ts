@@ -340,3 +340,13 @@ test('whatever members claim, a host starts no more than its capacity, and a dra
   )
   expect(starts).toBeGreaterThan(0)
 })
+
+test('a deploy keeps its first new replica, although a move has just made it one too many', () => {
+  const host = new TestHost({ replicas: replicas('serving', 'serving') }, [peer('a')])
+  host.run(10_000)
+  host.set({ isDeploying: true, replicas: replicas('restarting', 'serving', 'serving') })
+  expect(host.run(500)).toEqual([])
+  host.set({ replicas: replicas('serving', 'serving', 'serving') })
+  host.run(5_000)
+  expect(host.service.replicas.map(({ name }) => name)).toEqual(['web', 'web-2'])
+})

@@ -121,7 +121,9 @@ export class ServicePlacement {
     this.#isMoving &&= local.starting > 0 && leaveRankOf(local) === 0
     // If two replicas start for one place, the slower one stops.
     const startsNeeded = Math.max(0, openPlaces(view) + Number(this.#isMoving))
-    stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
+    // A deploy needs the replica that it is replacing. Once that serves, a surplus is drained as usual.
+    const isReplacing = own.isDeploying && own.replicas.some(({ state }) => state === 'restarting')
+    if (!isReplacing) stop('starting', local.starting - startsNeeded, { code: 'not-needed' })
     stop('failed', failedToStop(view), { code: 'starts-fail' })
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
