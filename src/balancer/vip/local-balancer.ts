@@ -134,10 +134,13 @@ export class LocalBalancer {
     const isStarting = this.#isStarting || nowMs - this.#startedAtMs < START_MS_MAX.arp
     const own = isStarting ? [] : onHost // the owner may be a balancer that has not answered yet
     const all = this.#participantsOf(election, nowMs)
+    const { role } = election.report(nowMs)
+    const silent = all.filter(({ isFresh }) => !isFresh)
     // Without its cable, this balancer hears neither VRRP nor the agent of the active one.
+    // After a split, a backup hears the active balancer by VRRP before their agents meet.
     const isBlind =
-      election.report(nowMs).role === 'fault' &&
-      all.some(({ node, isFresh }) => !isFresh && this.others.isMember(node))
+      (role === 'fault' && silent.some(({ node }) => this.others.isMember(node))) ||
+      (role === 'backup' && silent.length > 0)
     const mayMissOne = isStarting || isBlind || own.some(({ code }) => code === 'vip-taken')
     const [active] = election.active.names
     const blocked = all.flatMap(({ node: balancer, isDeaf, isFresh }) =>
