@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf, poll } from '../../../src/base/tools/index.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import {
@@ -22,6 +23,7 @@ import type { AttackOrder } from './process.ts'
 
 const SILENCE_MS_MAX = 1_000
 const MEMORY_GROWTH_MAX = 2
+const WARM_UP_MS = 60_000
 const NAMES = ['lb', 'web-2', 'web-3']
 
 export interface AttackConfig {
@@ -45,6 +47,10 @@ export async function runHostileMember(
   )
   await using load = loadOn(tier)
   for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a ring in use has loaded
+  // An agent's memory also rises in its first minute without an attack.
+  const coldMib = await Promise.all(agents.map(agent => memoryMibOf(pidOf(agent))))
+  await pause(Math.min(WARM_UP_MS, config.seconds * 100))
+  config.say(`memory at the start, before the warm-up: ${coldMib.join(', ')} MiB`)
   const watches = await attack(tier, agents, config)
   await load.stop()
   const limits = watches.flatMap(({ name, silenceMs, firstMib, mibMax }) => {
@@ -103,16 +109,14 @@ async function attack(tier: Tier, agents: readonly TierAgent[], config: AttackCo
 async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   let hasEnded = false
   void agent.process.exited.then(() => (hasEnded = true))
-  const status = `/proc/${pidOf(agent)}/status`
-  const memoryMib = async () =>
-    Math.round(Number(/VmRSS:\s*(\d+)/.exec(await readFile(status, 'utf8'))?.[1] ?? 0) / 1024)
-  const firstMib = await memoryMib()
+  const pid = pidOf(agent)
+  const firstMib = await memoryMibOf(pid)
   let [silenceMs, mibMax] = [0, firstMib]
   const look = async () => {
     const askedMs = performance.now()
     await apiRequest(agent.socket, 'GET /v1/version').catch(() => undefined)
     silenceMs = Math.max(silenceMs, Math.round(performance.now() - askedMs))
-    mibMax = Math.max(mibMax, await memoryMib().catch(() => 0))
+    mibMax = Math.max(mibMax, await memoryMibOf(pid).catch(() => 0))
     return hasEnded
   }
   await poll(look, { pauseMs: 100, timeoutMs: seconds * 1_000, signal })
@@ -124,6 +128,11 @@ async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
     hasEnded,
     output: agent.process.output.slice(-3_000),
   }
+}
+
+async function memoryMibOf(pid: number): Promise<number> {
+  const status = await readFile(`/proc/${pid}/status`, 'utf8')
+  return Math.round(Number(/VmRSS:\s*(\d+)/.exec(status)?.[1] ?? 0) / 1024)
 }
 
 /** Returns the agent's pid in this namespace. In a namespace of its own, it is the child of `nsenter`. */
@@ -164,17 +173,13 @@ async function recover(
   const { members } = await apiRequest(lb.socket, 'GET /v1/members')
   if (members.length !== NAMES.length) throw new Error(`${members.length} members remain`)
   // The replicas that the thief has asked for fill the hosts until they have stopped.
-  const untilSettled = () =>
-    eventually(
-      async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
-      ({ servers, scale }) =>
-        servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
-    )
-  say(await tier.ask(lb, 'scale', 'web'))
-  await untilSettled()
+  await eventually(
+    async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
+    ({ servers, scale }) =>
+      servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
+  )
   await tier.ask(lb, 'drain', 'web-2')
   await tier.ask(lb, 'drain', '--undo', 'web-2')
-  await untilSettled() // a deploy fails if its first new replica is one too many
   await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
   say('after the guide for a theft: doctor passes on each host, and a drain and a deploy work')
 }
