@@ -47,15 +47,22 @@ export class Host {
   }
 
   /** Moves the clock of Muster's processes. @param offset as libfaketime takes it, such as `-2h` */
-  setClock(offset: string): void {
+  async setClock(offset: string): Promise<void> {
     writeFileSync(`${this.disk}.next`, `${offset}\n`)
     renameSync(`${this.disk}.next`, `${this.disk}.clock`)
+    // HAProxy's workers have their own root. Only a running balancer has it.
+    await run(
+      ...this.#enter,
+      'sh',
+      '-c',
+      'cd /run/muster/haproxy && install -Dm 644 /etc/faketimerc etc/next && mv etc/next etc/faketimerc',
+    )
   }
 
   async setUp(): Promise<void> {
     await sh(`cd ${FILES}; mkdir ${this.name}; mount -t tmpfs -o size=900m tmpfs ${this.name}
       mkdir -p ${this.name}/upper/etc; cd ${this.name}/upper/etc; echo ${this.name} >hostname; cp ${FILES}/resolv.conf .`)
-    this.setClock('+0')
+    await this.setClock('+0')
     await this.boot()
     await this.sh(SET_UP)
   }

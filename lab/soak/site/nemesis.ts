@@ -1,7 +1,6 @@
 import { rmSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
-import { chosen } from '../../fuzz/mutate-bytes.ts'
 import type { Act, History } from './history.ts'
 import type { Host } from './host.ts'
 import { APPLICATIONS, commit, muster, type Site, upgradeMuster } from './laptop.ts'
@@ -178,9 +177,9 @@ export class Nemesis {
     const [host, offset] = [chosen(this.#hosts, random), chosen(['+90', '-90', '+2h', '-2h'], random)]
     await this.#fault('clock-jump', [host], async () => {
       this.#say(`the clock of ${host.name} is at ${offset}`)
-      host.setClock(offset)
+      await host.setClock(offset)
       await someTime(random)
-      host.setClock('+0')
+      await host.setClock('+0')
     })
   }
 
@@ -215,6 +214,10 @@ async function withRules(table: string, rules: string, random: Random): Promise<
   )
   await someTime(random)
   await sh(`nft delete table bridge ${table}`)
+}
+
+function chosen<T>(items: readonly T[], random: Random): T {
+  return items[random.below(items.length)] as T
 }
 
 function someTime(random: Random): Promise<void> {

@@ -27,7 +27,7 @@ export class Visitors {
   async visit(signal: AbortSignal): Promise<void> {
     const open = new Set<Promise<unknown>>()
     for (let number = 0; !signal.aborted; number++) {
-      const asked = this.#ask(number).then(() => open.delete(asked))
+      const asked: Promise<unknown> = this.#ask(number).then(() => open.delete(asked))
       open.add(asked)
       await pause(1_000 / this.rate)
     }

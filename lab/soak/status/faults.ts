@@ -1,7 +1,7 @@
 /** The faults of the status check. */
 import type { Random } from '../../../src/base/tools/index.ts'
 import type { Machine } from '../../harness/machine-tier.ts'
-import type { Fault } from '../faults.ts'
+import type { Fault } from '../serf/faults.ts'
 import { BACKUP } from './compare.ts'
 import type { AppFault, Site } from './site.ts'
 

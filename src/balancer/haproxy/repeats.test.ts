@@ -8,7 +8,7 @@ import { createServer } from 'node:https'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { afterEach, expect, test, vi } from 'vitest'
+import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort, get, web } from '../../../test/support/drivers/haproxy-rig.ts'
 import {
   certificateIn,
@@ -97,18 +97,10 @@ test('a POST whose server dies gets a 502 and runs once, also if the client repe
 
 test('a POST whose server dies runs once, also after the clock was set back', async () => {
   const { servers, runsOf } = await application(2)
-  const offset = join(temporaryDirectory(), 'offset')
-  writeFileSync(offset, '+0')
-  vi.stubEnv('LD_PRELOAD', '/usr/$LIB/faketime/libfaketimeMT.so.1')
-  vi.stubEnv('FAKETIME_TIMESTAMP_FILE', offset)
-  vi.stubEnv('FAKETIME_NO_CACHE', '1')
-  vi.stubEnv('FAKETIME_DONT_FAKE_MONOTONIC', '1')
-  const extra = { frontends: { www: ['http-response set-header x-date %[date]'] } }
-  const site = await siteWith(servers, { extra }).finally(vi.unstubAllEnvs)
-  writeFileSync(offset, '-2h')
-  await until(
-    async () => Number((await fetch(site.http)).headers.get('x-date')) < Date.now() / 1_000 - 3_600,
-  )
+  // Lua's clock does not follow such a step, so it is ahead. The soak makes a real step with libfaketime.
+  const script = join(temporaryDirectory(), 'ahead.lua')
+  writeFileSync(script, 'core.now = function() return { sec = os.time() + 7200, usec = 0 } end')
+  const site = await siteWith(servers, { extra: { global: [`lua-load ${script}`] } })
   expect([await secondRequest(site.http, '/close', '--data', 'x'), runsOf('/close')]).toEqual([
     '502',
     1,
