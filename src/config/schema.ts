@@ -128,7 +128,7 @@ export const FileSchema = z.strictObject({
       )
       .optional()
       .describe(
-        "Serve the ring's servers to Traefik's HTTP provider ([providers.md](../guides/providers.md#traefik)). Traefik asks at `listen`.",
+        "Serve the ring's servers to Traefik's HTTP provider ([announcing.md](announcing.md#traefik)). Traefik asks at `listen`.",
       ),
     peer_port: z
       .union([z.literal(false), port], 'takes a port, or false')
@@ -208,7 +208,7 @@ export const FileSchema = z.strictObject({
     .min(1, 'must not be empty')
     .optional()
     .describe(
-      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([dashboard.md](../guides/dashboard.md)).',
+      'Only on balancers: a shell command that runs when an error begins or ends, such as a mail ([notifications.md](../guides/notifications.md)).',
     ),
   stop_timeout: duration
     .optional()

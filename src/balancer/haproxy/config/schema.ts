@@ -172,7 +172,7 @@ const pool = settings({
   reuse_unsafe: flag
     .default(false)
     .describe(
-      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([sites.md](../guides/sites.md#many-posts)).',
+      'POSTs share connections to a busy server, which costs less. A POST then fails if the server closes its connection just then, as a recycled worker does ([balancer.md](balancer.md#many-posts)).',
     ),
   retries,
   hold: section({
