@@ -55,7 +55,7 @@ export class Host {
       ...this.#enter,
       'sh',
       '-c',
-      'cd /run/muster/haproxy && install -Dm 644 /etc/faketimerc etc/next && mv etc/next etc/faketimerc',
+      'cd /run/muster/chroot && install -Dm 644 /etc/faketimerc etc/next && mv etc/next etc/faketimerc',
     )
   }
 
