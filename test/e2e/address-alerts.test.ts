@@ -171,6 +171,23 @@ test('a frozen keepalived is replaced, and a dead HAProxy gives up the address e
   await tier.untilActive(tier.address, active)
 })
 
+test('a backup that reaches only the visitors leaves them to the balancer that can serve', async () => {
+  await using tier = await AddressTier.start()
+  const active = await tier.untilSteady()
+  const cutOff = otherThan(tier, active)
+  await fetch(tier.site)
+  await Promise.all([tier.cutServers(cutOff), tier.cutBalancers()])
+  await until(() => tier.hasAddress(cutOff.host))
+  // Two balancers that both announce the address would take turns, every 5 s.
+  let sinceMs = performance.now()
+  await until(async () => {
+    if ((await tier.balancerInArpCache()) !== active.name) sinceMs = performance.now()
+    return performance.now() - sinceMs > 11_000
+  })
+  await tier.heal()
+  expect(await tier.untilSteady()).toBe(active)
+})
+
 test('a handover moves no address, even if the old agent still waits for a log server', async () => {
   const settings = (tier: AddressTier) => ({ log: { ship: { syslog: `relp://${tier.ip(99)}` } } })
   await using tier = await AddressTier.start({ settings })

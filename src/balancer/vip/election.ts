@@ -231,6 +231,7 @@ export class Election {
     const wanted = {
       priority: this.#priorityOf(view, nowMs),
       isArmed: !memory.isListening,
+      isAnnounced: !(this.isActive && isCutOff(view)),
       peers: this.#peersOf(view),
       forwardTo: this.#forwardTargetOf(view),
       needsCount: memory.isDraining || nowMs - (this.#loss?.atMs ?? -Infinity) < COUNT_MS,
@@ -493,6 +494,15 @@ function isOurs({ hasAddress, others, failover, isUnanswered, isStarting }: Elec
   const isActiveElsewhere = others.some(({ isFresh, role }) => isFresh && role === 'active')
   // An early probe would be outdated by the time that this balancer may take the address.
   return isActiveElsewhere || failover.hook !== null || (isUnanswered && !isStarting)
+}
+
+/**
+ * True if this balancer reaches no server and no other balancer. Visitors may reach one that can serve, so
+ * this one must not call them away. It keeps the address, because it may also be the last one.
+ */
+function isCutOff({ self, others, isStarting }: ElectionView): boolean {
+  const areAllSilent = others.length > 0 && !others.some(({ isFresh }) => isFresh)
+  return !isStarting && self.livePools === 0 && areAllSilent
 }
 
 /**

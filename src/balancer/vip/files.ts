@@ -21,6 +21,8 @@ export interface VrrpInstance extends VipPlace {
   readonly isOnLink: boolean
   /** If this is false, the instance takes part in VRRP, but never adds the address. */
   readonly isArmed: boolean
+  /** If this is false, a master answers ARP requests, but does not repeat its gratuitous ARP. */
+  readonly isAnnounced: boolean
 }
 
 export interface KeepalivedSettings {
@@ -62,7 +64,6 @@ export function priorityText(priority: number): string {
  *   raise it again without CAP_SYS_RESOURCE. The kernel then kills keepalived.
  * - `vrrp_lower_prio_no_advert` is on. Otherwise each refused packet delays the master's next
  *   advertisement. So a new balancer would silence the master until it is one of the master's peers.
- * - `vrrp_garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 export function keepalivedText(settings: KeepalivedSettings): string {
   return `# Written by Muster from balancer.address. Changes made here are lost.
@@ -74,7 +75,6 @@ global_defs {
   vrrp_notify_fifo "${settings.directory}/states.fifo"
   vrrp_check_unicast_src
   vrrp_lower_prio_no_advert true
-  vrrp_garp_master_refresh 5
   vrrp_priority -20
   max_auto_priority -1
 }
@@ -109,6 +109,7 @@ vrrp_script haproxy {
  * - Without a peer, keepalived would use multicast. So a single balancer has the shared address as its
  *   peer, and sends to itself.
  * - `unicast_ttl` is set, because otherwise IPv6 packets have a hop limit of only 64.
+ * - `garp_master_refresh` repairs ARP caches that point to a frozen or former master.
  */
 function instanceText(
   instance: VrrpInstance,
@@ -137,6 +138,8 @@ vrrp_instance ${name} {
   virtual_router_id ${routerId}
   priority 1
   advert_int ${intervalMs / 1000}
+  garp_master_delay 0
+  garp_master_refresh ${instance.isAnnounced ? 5 : 0}
   unicast_src_ip ${instance.source}
   unicast_ttl 255
   unicast_peer {

@@ -59,6 +59,8 @@ export interface WantedVip {
   readonly priority: number
   /** True if keepalived may put the address on the interface. */
   readonly isArmed: boolean
+  /** True if keepalived repeats its gratuitous ARP while it has the address. */
+  readonly isAnnounced: boolean
   /** The IP addresses of the balancers that are keepalived's unicast peers. */
   readonly peers: readonly string[]
   /**

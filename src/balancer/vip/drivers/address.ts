@@ -145,7 +145,8 @@ export class SharedAddress {
     const { ip, place, routerId } = this
     if (place === undefined || this.#wanted === undefined) return undefined
     const peers = this.#wanted.peers.filter(peer => peer !== place.source)
-    return { ip, ...place, routerId, peers, isOnLink: !this.#hasHook, isArmed: this.#wanted.isArmed }
+    const { isArmed, isAnnounced } = this.#wanted
+    return { ip, ...place, routerId, peers, isOnLink: !this.#hasHook, isArmed, isAnnounced }
   }
 
   problems(nowMs: number): AddressProblem[] {
