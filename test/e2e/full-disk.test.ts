@@ -42,6 +42,23 @@ test('a service can write its log on a full disk, and doctor and status name the
     )
 })
 
+test('a sink gets the access log, although the disk is full', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const [state, file] = [join(tier.directory, 'lb/s'), join(tier.directory, 'all.json')]
+  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=8m tmpfs ${state}`)
+  const pools = { web: { hold: { time: '0s' } } }
+  tier.balancer({}, { log: { ship: { file } } }, {}, { pools })
+  await eventually(
+    () => tier.exec('sh', '-c', `stat -c %b ${state}/services/access.log`),
+    blocks => Number(blocks) * 512 >= 2 ** 19,
+  )
+  await eventually(() => get(`http://${tier.ip(1)}:${tier.ports.site}/`), Boolean)
+  await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
+  for (let count = 1; count <= 100; count++)
+    await get(`http://${tier.ip(1)}:${tier.ports.site}/page-${count}`)
+  await until(() => existsSync(file) && readFileSync(file, 'utf8').includes('/page-100'))
+})
+
 test('a sink that keeps up gets all lines, although the disk of the logs is full', {
   tags: 'long',
 }, async () => {

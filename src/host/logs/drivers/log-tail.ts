@@ -406,8 +406,9 @@ export class LogTail {
   #reserveSpace(): void {
     const stepBytes = wholeBlocks(Math.min(RESERVE_STEP_BYTES_MAX, this.#maxBytes / 16))
     const end = this.#readOffset
-    // HAProxy, whose access log has no `onLine`, serves also if it cannot write.
-    if (this.#onLine === undefined || stepBytes === 0 || this.#isAllocating) return
+    // HAProxy and the agent have no `onLine`. They work on if they cannot write, but a sink would lack lines.
+    const isNeeded = this.#onLine ?? this.#keptLines?.(this.#path, this.#times.generation)
+    if (isNeeded === undefined || stepBytes === 0 || this.#isAllocating) return
     if (this.#reserveForTimes(stepBytes)) return
     if (this.#reservedEnd - end > stepBytes || end <= this.#reserveAfter) return
     const begin = Math.max(this.#reservedEnd, wholeBlocks(end))
