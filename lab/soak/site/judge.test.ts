@@ -78,6 +78,11 @@ test.each<[string, Partial<History>, string]>([
   ['a failure on another host than the fault', failure({}, { hosts: ['web-2'] }), 'lost'],
   ['a failure long after the power cut', failure({}, { startMs: 10_000 }), 'lost'],
   ['a broken connection to a healthy balancer', failure({ result: 'ECONNRESET' }), 'lost'],
+  [
+    'a 503 from a balancer that was cut off long ago',
+    failure({ result: 503 }, { kind: 'split', hosts: ['lb-1'], startMs: 40_000 }),
+    'lost',
+  ],
   ['a POST that ran twice', { executions: [RUN, RUN] }, 'twice'],
   [
     '`ok` after a failure',

@@ -5,6 +5,8 @@ import type { Act, Execution, History, Request, Span } from './history.ts'
 const DETECTION_MS = 15_000
 /** After this time, the other balancer has the address. */
 const FAILOVER_MS = 3_000
+/** After this time, a balancer without servers has lost its visitors to one that announces the address. */
+const ANNOUNCED_MS = 10_000
 /** The status is about the last 10 s, and a balancer needs up to 3 s to count a request. */
 const STATUS_WINDOW_MS = { min: 3_000, max: 8_000 }
 /** A power cut can cost the log lines of this time. */
@@ -93,6 +95,7 @@ function exceptionFor(
   history: History,
 ): string | undefined {
   const { result, method } = request
+  if (hadTwoHolders(request, history)) return 'a split had given the address two holders'
   if (typeof result === 'string')
     return hasLostBalancer(request, history)
       ? 'its connection was open on a balancer that failed'
@@ -119,6 +122,20 @@ function separates({ kind, hosts }: Act, server: string, balancer: string): bool
   return CUTS.includes(kind) && hosts.includes(server) !== hosts.includes(balancer)
 }
 
+/**
+ * True if a split between the balancers explains a failure. If both have servers, connections break until
+ * it ends. A balancer without servers may keep visitors only at first.
+ */
+function hadTwoHolders({ result, openedMs, endMs, balancer }: Request, history: History): boolean {
+  return history.acts.some(act => {
+    if (act.kind !== 'split' || !act.hosts.some(host => history.balancers.includes(host))) return false
+    const isAlone = act.hosts.length === 1
+    const span = { ...act, endMs: (isAlone ? act.startMs : act.endMs) + ANNOUNCED_MS }
+    const fits = typeof result === 'string' || (isAlone && balancer === act.hosts[0])
+    return fits && overlap(span, { startMs: openedMs, endMs })
+  })
+}
+
 /** True if the connection was open when its balancer failed, or when a fault of a balancer moved the address. */
 function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: History): boolean {
   const wasOpenAt = (atMs: number) => openedMs <= atMs + FAILOVER_MS && atMs <= endMs + FAILOVER_MS
@@ -130,7 +147,10 @@ function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: H
       act =>
         (act.kind !== 'split' && act.hosts.includes(balancer) && wasOpenAt(act.startMs)) ||
         history.moves.some(
-          ({ atMs }) => atMs >= act.startMs && atMs <= act.endMs + FAILOVER_MS && wasOpenAt(atMs),
+          ({ atMs }) =>
+            atMs >= (act.kind === 'split' ? act.endMs - FAILOVER_MS : act.startMs) &&
+            atMs <= act.endMs + FAILOVER_MS &&
+            wasOpenAt(atMs),
         ),
     )
 }
