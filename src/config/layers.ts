@@ -35,7 +35,8 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
   const layers: Record<string, Layer> = {}
   const sources: SettingsSource[] = []
   const applications = new Map<string, string>()
-  for (const name of wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)) {
+  // Another order would be another file for HAProxy, and cost a reload.
+  for (const name of (wanted === undefined ? namesIn(stateDir) : Object.keys(wanted)).sort()) {
     const where = `the release of ${name}`
     try {
       const layer = wanted?.[name] ?? savedLayerOf(stateDir, runDir, name)
@@ -46,7 +47,7 @@ export function readLayers(operators: unknown, wanted: Layers | undefined): Read
       const problems = sources
         .flatMap(other => conflictsOf(other.value, value, []).map(path => ({ other, path })))
         .map(({ other, path }) => {
-          const message = `${path.join('.')}: ${other.place(path)?.where} has another value, and a host has only one`
+          const message = `${path.join('.')}: ${other.place(path)?.where} has another value, and a host has only one. Write it in one application only`
           return { path: path.join('.'), where, message }
         })
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
