@@ -39,7 +39,7 @@ type Report = (path: Path, message: string) => void
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
 
 /**
- * Replaces the variables in `env` and `domains`, reads each `env_file`, and checks all settings.
+ * Replaces the variables in `env`, `domains` and `notify`, reads each `env_file`, and checks all settings.
  * @param readText reads a file beside the site's file
  * @returns the site with its secrets, and the values that no output may show
  * @throws ConfigError with all problems
@@ -79,8 +79,16 @@ export function withSecrets(
     checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
     return { ...service, domains, settings: { ...others, env: all } }
   })
+  const sections = { ...site.sections }
+  if (typeof sections['notify'] === 'string') {
+    // The balancer sets these variables for each message.
+    const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
+    sections['notify'] = substitute(escaped, ['notify'], variables, report, value =>
+      secrets.push(value),
+    )
+  }
   assertNoProblems(problems)
-  const complete = { ...site, services }
+  const complete = { ...site, sections, services }
   const hosts = site.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
   for (const host of hosts) assertValid(site, releaseFor(complete, host, hosts, '0'.repeat(12)))
   return { site: complete, secrets }

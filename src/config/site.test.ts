@@ -36,6 +36,15 @@ test('a service with domains gets a pool that only its hosts may serve', () => {
   })
 })
 
+test("notify gets the operator's secrets, and keeps the variables of a message", () => {
+  const text = `${HEAD}services: { web: { command: x } }\nnotify: post "\${CHAT}" $NOTIFY_NODE \${NOTIFY_STATUS}`
+  expect(siteOf(text, { CHAT: 'https://chat/1' })).toMatchObject({
+    site: { sections: { notify: 'post "https://chat/1" $NOTIFY_NODE ${NOTIFY_STATUS}' } },
+    secrets: ['https://chat/1'],
+  })
+  expect(() => siteOf(text)).toThrow('the variable CHAT is not set')
+})
+
 test('a database has nothing of the build, and only the hosts of the site reach it', () => {
   const [release] = releasesOf(
     '  db: { image: pg, hosts: a, ports: ["5432:5432"], volumes: ["data:/d"] }',

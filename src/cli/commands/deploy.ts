@@ -4,6 +4,7 @@ import { createInterface } from 'node:readline/promises'
 import { isDeepStrictEqual } from 'node:util'
 import {
   formatAddress,
+  ifKnown,
   joinNames,
   messageOf,
   parseDuration,
@@ -189,7 +190,7 @@ function printPlan(hosts: SiteHosts, target: Target, { site, terminal }: HostWor
     terminal.say(lines.join('\n') || 'no change', host.label)
   }
   for (const note of hosts.notes()) terminal.say(`note: ${note}`)
-  terminal.say('this was a dry run; nothing has changed')
+  terminal.say(`this was a dry run${ifKnown` with commit ${target.commit}`}; nothing has changed`)
 }
 
 interface Ending {

@@ -182,7 +182,7 @@ async function runJob(
   const isDone = report.end === 'done'
   const later = isDone
     ? 'It switches by itself when it is back'
-    : 'It goes back by itself within a minute'
+    : 'If it has not gone back yet, it does so within a minute'
   for (const { node, problem } of report.missed) terminal.say(`${problem}. ${later}`, labelOf(node))
   if (isDone) return report.missed.length === 0 ? 'complete' : 'incomplete'
   const stop =
@@ -220,7 +220,7 @@ function printEvent(
       const counts = `the new servers have answered ${formatCount(event.requests, 'request')}, ${event.errors} with an error`
       return terminal.say(
         event.requests === 0
-          ? 'not judged by traffic, because no balancer has reported a request to the new servers'
+          ? 'no balancer has reported a request to the new servers, so only their health checks have tested them'
           : counts,
       )
     }

@@ -161,14 +161,17 @@ export class SiteHosts {
       members.length > 1 &&
         open.length > 0 &&
         `balancers reach ${joinNames(open.map(({ label }) => label))} at a public address, in plain HTTP. Whoever is on that way can read the requests. Give the hosts a private network or WireGuard, and its addresses as cluster.bind`,
+      this.#skipped.length > 0 &&
+        `when ${joinNames(this.#skipped.map(labelOf))} is back, repeat this command without --skip`,
       dropped.length > 0 &&
-        `${joinNames(dropped)} is no longer in the file, and gets no more requests. Its servers still run. If no other application is there, run there: muster leave. Otherwise keep it in site.hosts, and leave it out of the hosts of each service`,
+        `${joinNames(dropped)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in site.hosts, and leave it out of the hosts of each service`,
     ].filter(note => note !== false)
   }
 
-  /** Makes the release from the site's file and its code. It sends nothing yet. */
+  /** Makes the release from the site's file and its code. It sends nothing yet. @throws UsageError */
   targetOf(source: Source): Target {
     const { site, folder, terminal, signal } = this.#work
+    this.#refuseUndone(source.commit)
     const salt = this.#salt()
     const hash = (value: unknown) =>
       createHmac('sha256', salt).update(JSON.stringify(value)).digest('hex').slice(0, 12)
@@ -273,11 +276,7 @@ export class SiteHosts {
    * @throws UsageError if not all hosts have it
    */
   earlierTarget(wanted: string | undefined): Target {
-    const { members } = this
-    const [newest] = members
-      .map(({ agent }) => agent.application.complete)
-      .sort((a, b) => (b[0]?.number ?? 0) - (a[0]?.number ?? 0))
-    const known = (newest ?? []).filter((deploy, index) => index > 0 || wanted !== undefined)
+    const known = this.#deploys().filter((deploy, index) => index > 0 || wanted !== undefined)
     const found = known.find(
       ({ release, commit }) =>
         wanted === undefined || release.startsWith(wanted) || commit?.startsWith(wanted),
@@ -300,6 +299,22 @@ export class SiteHosts {
         `${joinNames(lacking.map(({ label }) => label))} never had release ${found.release}. Leave that out with --skip, or deploy its commit again: ${shell`git checkout ${found.commit ?? 'COMMIT'} && muster deploy`}`,
       )
     return { id: found.release, commit: found.commit }
+  }
+
+  /** Returns the complete deploys, newest first, of the host that has the newest one. */
+  #deploys() {
+    const lists = this.members.map(({ agent }) => agent.application.complete)
+    return lists.sort((a, b) => (b[0]?.number ?? 0) - (a[0]?.number ?? 0))[0] ?? []
+  }
+
+  /** After `--back`, the repository still has the bad commit. A new secret or host must not bring it back. */
+  #refuseUndone(commit: string): void {
+    const [running, undone] = this.#deploys()
+    const isUndone = running?.keepsDatabases && running.commit !== commit && undone?.commit === commit
+    if (isUndone && !commit.endsWith('-dirty'))
+      throw new UsageError(
+        `${running.user} has gone back from commit ${commit}, and this deploy would bring it back. Commit a repair first, or run: git revert ${commit}\nIf that commit was not the cause: git commit --allow-empty -m "Deploy again"`,
+      )
   }
 
   #salt(): string {

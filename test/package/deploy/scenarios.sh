@@ -88,6 +88,11 @@ for application in ${*:-code image}; do
   under_load 'a version that answers 500' 1 2
   commit 5
   under_load 'version 5' 0 5
+  if [ "$application" = code ]; then
+    muster deploy --back
+    muster deploy 2>&1 | grep 'would bring it back' || fail 'a deploy has brought the bad commit BACK'
+    muster deploy --back
+  fi
   SECRET="a new \"secret\", with 'ü', \$HOME, \\ and
 a second line"
   under_load 'a changed secret' 0 5
