@@ -38,6 +38,7 @@ export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
     ...OF_SERVICE,
     level: 'error',
     title: { present: 'cannot stop yet', past: 'could not stop' },
+    isSymptom: true,
     sentence: ({ service, silent }) =>
       say`${service} is being stopped and waits for an answer from ${silent}`,
   },

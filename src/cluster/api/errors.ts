@@ -1,19 +1,23 @@
 import { MusterError } from '../../base/tools/index.ts'
 import type { Why } from './answers/index.ts'
 
+/** The connection is open, but the time for the answer is over. */
+export class LateAnswerError extends Error {}
+
 /** No valid answer came from the agent's socket, or this user may not use the socket. */
 export class AgentUnreachableError extends MusterError {
   readonly code = 'AGENT_UNREACHABLE'
   /** True if there may be an agent, but this user may not use the socket. */
   readonly isForbidden: boolean
   constructor(socketPath: string, options: { cause: unknown }) {
-    const isForbidden = ['EACCES', 'EPERM'].includes(
-      (options.cause as NodeJS.ErrnoException).code ?? '',
-    )
+    const { code = '' } = options.cause as NodeJS.ErrnoException
+    const isForbidden = ['EACCES', 'EPERM'].includes(code)
     super(
       isForbidden
         ? `permission denied: this user may not use ${socketPath}. Run the command with sudo, or as the agent's user`
-        : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
+        : options.cause instanceof LateAnswerError
+          ? `the agent on ${socketPath} has not answered in time. It may still do the work`
+          : `no agent answers on ${socketPath}. If it uses another socket, name that with --socket or MUSTER_API_SOCKET`,
       options,
     )
     this.isForbidden = isForbidden

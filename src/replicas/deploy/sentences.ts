@@ -42,7 +42,7 @@ export type Rollout =
   /** This host gets the image for the replicas that it may start later. */
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
-  /** These balancers have ejected the new instance, because it hangs or answers with errors. */
+  /** These balancers have ejected an instance, because it hangs or answers with errors. */
   | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
   /** The first new replica of a deploy was stopped before it was proved. */
   | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
@@ -88,7 +88,7 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-done': ({ pool, unfinished, failed, hasFixedPort }) =>
     say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
-    say`the new instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
+    say`an instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
   'rollout-canary-gone': ({ problem }) =>
     say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
   'rollout-drained': ({ member }) =>

@@ -1,4 +1,5 @@
 import type { ClientRequest, IncomingMessage } from 'node:http'
+import { LateAnswerError } from '../errors.ts'
 import type { RawAnswer } from '../endpoints.ts'
 
 /** Maximum size of an answer. An agent with 1000 servers answers with 0.2 MB. */
@@ -10,7 +11,7 @@ export class UnreadableAnswerError extends Error {}
 /**
  * Sends a request, and reads the JSON in its answer.
  * @param requestBody is sent as JSON
- * @throws the system's error, an error for a late answer, or UnreadableAnswerError
+ * @throws the system's error, LateAnswerError, or UnreadableAnswerError
  */
 export function answerOf(
   outgoing: ClientRequest,
@@ -37,7 +38,7 @@ export function answerOf(
         }
       })
     })
-    outgoing.on('timeout', () => outgoing.destroy(new Error('no answer in time')))
+    outgoing.on('timeout', () => outgoing.destroy(new LateAnswerError('no answer in time')))
     outgoing.on('error', reject)
     if (requestBody === undefined) return void outgoing.end()
     const json = JSON.stringify(requestBody)

@@ -322,7 +322,7 @@ const SITUATIONS: readonly Situation[] = [
   ],
   [
     'stopped',
-    'error',
+    'intended',
     service({ state: 'stopped', reason: 'asked to stop' }),
     ['service app', '1 m', 'asked to stop'],
   ],

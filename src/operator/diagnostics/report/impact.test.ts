@@ -434,7 +434,9 @@ test('the wait of a new site for its first certificate affects no user', () => {
   ] as const
   after(1, { requests: 0, raised, servers: ALL_DOWN })
   expect(after(1)).toBe('ok: All is well.')
-  expect(after(1, { raised })).toContain('Browsers refuse that name.')
+  expect(after(5, { raised })).toContain('Visitors cannot reach that site.')
+  expect(after(1)).toBe('ok: All is well.')
+  expect(after(31, { raised })).toContain('Browsers refuse that name.')
   expect(after(1)).toBe('ok: The certificate for example.org was missing. It is over.')
 })
 

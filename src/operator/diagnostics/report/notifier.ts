@@ -291,7 +291,11 @@ function wordsOf(
   const line = isSummaryNews ? summaryLine(summary) : news
   const details =
     first === undefined
-      ? [line !== summaryLine(summary) && summaryLine(summary), summary.detail]
+      ? // After the last alert, the summary's detail only names that alert again.
+        [
+          line !== summaryLine(summary) && summaryLine(summary),
+          summary.status !== 'ok' && summary.detail,
+        ]
       : [listed(begun.map(({ sentence }) => sentence))]
   return {
     status,

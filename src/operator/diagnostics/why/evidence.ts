@@ -40,6 +40,11 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     isAboutNode ||
     name === searchTerm ||
     subjects.some(subject => subject.name === name || subject.address === name)
+  // Who asks about a whole site does not want a page for each healthy server.
+  const isAboutSite = facts.pools.some(({ name }) => name === searchTerm) || facts.routes?.length
+  const allMax = isAboutSite ? 1 : SHOW_ALL_MAX
+  const selectShown = <T>(all: readonly T[], hasProblem: (item: T) => boolean) =>
+    (all.length <= allMax ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
   const services = selectShown(facts.services, service => service.state !== 'ready' || service.isFrozen)
   const members = selectShown(
     facts.members,
@@ -70,10 +75,6 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
       ? []
       : [block('balancer', 'event-log', node, { problem: eventLogProblem })]),
   ]
-}
-
-function selectShown<T>(all: readonly T[], hasProblem: (item: T) => boolean): readonly T[] {
-  return (all.length <= SHOW_ALL_MAX ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
 }
 
 function replicaEvidence(node: string, replicas: Replicas): WhyEvidence {

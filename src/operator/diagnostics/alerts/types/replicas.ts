@@ -1,4 +1,5 @@
 /** Diagnoses of a service or pool with `scale`. */
+import { applicationOf } from '../../../../cluster/tags/index.ts'
 import {
   age,
   count,
@@ -77,13 +78,16 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'missed-deploy': {
     level: 'error',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. Put the new version there, then run there: ${shell`muster restart ${about.name}`}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? `${DEPLOY_AGAIN} Run: muster deploy` : shell`Put the new version there, then run there: muster restart ${about.name}`}`,
     title: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
-    advice: about => [
-      'Put the new version on that host, then admit it again.',
-      shell`muster restart ${about.name} --on ${outdatedHosts(about)[0]}`,
-    ],
+    advice: about =>
+      applicationOf(about.name)
+        ? [DEPLOY_AGAIN, 'muster deploy']
+        : [
+            'Put the new version on that host, then admit it again.',
+            shell`muster restart ${about.name} --on ${outdatedHosts(about)[0]}`,
+          ],
   },
   'scale-differs': {
     level: 'notice',
@@ -164,6 +168,8 @@ export const REPLICA_HOST_ALERTS = typesOf<Case>('member')({
 })
 
 const GROUPS_MAX = 4
+
+const DEPLOY_AGAIN = "Deploy again from the application's repository."
 
 const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   full: 'at its limit',

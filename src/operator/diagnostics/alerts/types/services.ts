@@ -1,4 +1,5 @@
 /** Diagnoses of a service and its process. */
+import { SERVICE_REASONS } from '../../../../host/supervisor/sentences.ts'
 import {
   type Advice,
   age,
@@ -139,7 +140,9 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       say`${theService(about)} is being drained and stopped${ifKnown` (${about.service.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
   },
   stopped: {
-    level: 'error',
+    // Before a reboot, a worker has stopped while the servers still drain.
+    level: ({ service }) =>
+      service.reason === SERVICE_REASONS['asked-to-stop'] ? 'intended' : 'error',
     sentence: about =>
       say`${theService(about)} has been stopped for ${age(about.service.stateAgeMs)}${ifKnown`: ${about.service.reason}`}`,
     title: is('stopped'),
