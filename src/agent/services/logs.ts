@@ -98,11 +98,11 @@ export function hostLogsOf(balancer: LogSources['balancer']): Omit<HostLogs, 'no
       }
     },
     sentenceOf(event) {
-      const { who, what, why } = columnsOf({
+      const { who, what, why, how } = columnsOf({
         ...event,
         at: new Date(event.at).toISOString(),
       } as HistoryRecord)
-      const parts = [event.kind === 'command' ? `${what} by ${who}` : what, why]
+      const parts = event.kind === 'command' ? [`${what} by ${who}`, how, why] : [what, why]
       return parts.filter(Boolean).join(what.endsWith('.') ? ' ' : ': ')
     },
   }
