@@ -155,13 +155,17 @@ function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: H
     )
 }
 
-/** True if a balancer has answered with 5xx, and has then said `ok`. */
+/** True if a balancer has answered with 5xx, and has said only `ok` since. */
 function wasCalledOk({ result, endMs, balancer }: Request, { statuses }: History): boolean {
   const { min, max } = STATUS_WINDOW_MS
   const said = statuses.filter(
-    said => said.balancer === balancer && said.atMs > endMs + min && said.atMs < endMs + max,
+    said => said.balancer === balancer && said.atMs > endMs && said.atMs < endMs + max,
   )
-  return typeof result === 'number' && said.some(({ status }) => status === 'ok')
+  return (
+    typeof result === 'number' &&
+    said.some(({ atMs }) => atMs > endMs + min) &&
+    said.every(({ status }) => status === 'ok')
+  )
 }
 
 /** True if the host lost power just then, or if its disk was full, and it has reported a gap since. */
