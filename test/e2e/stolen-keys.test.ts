@@ -7,7 +7,7 @@ import { connect } from 'node:tls'
 import { expect, onTestFinished, test } from 'vitest'
 import { TestAuthority } from '../../lab/harness/authority.ts'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
-import { eventually } from '../../lab/harness/wait.ts'
+import { eventually, until } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/balancer/acme/account.ts'
 import { orderCertificate } from '../../src/balancer/acme/drivers/order.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
@@ -83,6 +83,21 @@ test('muster keys --rotate lasts over a restart, and doctor fails if the next st
   expect(await askWith(key, tier.ip(2), '/v1/status')).toMatchObject({ status: 200 })
   replaceInFile(again, RING, NEW_RING)
   await expect(tier.ask(again, 'doctor')).rejects.toThrow('would use another ring key')
+})
+
+test('a member that fails during a change of the key is not locked out', { tags: 'long' }, async () => {
+  await using tier = await Tier.open()
+  const lb = tier.balancer(cluster, {}, LONG_TIMEOUT_CHECK)
+  tier.backend('web-2', 2, { cluster })
+  await untilReady(lb, ['web-2'])
+  await tier.signal('web-2', 'STOP')
+  await until(() => lb.process.output.includes('member is suspect'))
+  await expect(tier.ask(lb, 'keys', '--rotate')).rejects.toThrow(/locked out|repeat the command/)
+  await tier.signal('web-2', 'CONT')
+  await eventually(
+    () => tier.ask(lb, 'keys', '--rotate'),
+    () => true,
+  )
 })
 
 test('the history has the address of a member that restarts a service', async () => {

@@ -77,8 +77,10 @@ export class Nemesis {
     await this.deploy('shop', '', 'upgrade')
   }
 
+  /** Repeats the command after a failure, as its message says. */
   async #changeKey(): Promise<void> {
-    await this.#command({ kind: 'key-change', hosts: [] }, 'site', 'keys', '--rotate')
+    const rotate = () => this.#command({ kind: 'key-change', hosts: [] }, 'site', 'keys', '--rotate')
+    for (let tries = 1; (await rotate()) !== 0 && tries < 10; tries++) await pause(15_000)
   }
 
   async #command(act: Omit<Act, 'startMs' | 'endMs'>, ...args: string[]): Promise<number> {

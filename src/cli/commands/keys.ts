@@ -125,7 +125,7 @@ async function runKeys(options: KeysOptions): Promise<void> {
 /**
  * Gives all members a new key, and removes all other keys. After an error, the members can still talk to
  * each other, because a step begins only when all members have finished the previous step.
- * @throws RefusedError if a member has the status `failed`. RpcKeyError if a step fails
+ * @throws RefusedError if a member has failed, also meanwhile. RpcKeyError if a step fails
  */
 async function rotate(client: RpcClient): Promise<KeySummary> {
   const members = await client.members()
@@ -139,7 +139,12 @@ async function rotate(client: RpcClient): Promise<KeySummary> {
   const step = async (...request: Parameters<RpcClient['keys']>) => {
     for (let tries = 1; ; tries++) {
       try {
-        return await client.keys(...request)
+        const summary = await client.keys(...request)
+        // Serf does not ask a member that has failed meanwhile.
+        if (summary.nodes >= namesOf('alive').length) return summary
+        throw new RefusedError(
+          'a member has failed or left, so the change of the key has stopped. Nobody is locked out. Repeat the command when muster members shows no failed one',
+        )
       } catch (failure) {
         if (tries === STEP_TRIES || !(failure instanceof RpcKeyError)) throw failure
       }
