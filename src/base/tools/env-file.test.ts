@@ -5,3 +5,7 @@ test('a file of the largest size is read, also if it is full of spaces', () => {
   const value = `a#${' '.repeat(2 ** 20 - 6)}x`
   expect(parseEnvFile(`A=${value}\n`).A === value).toBe(true)
 })
+
+test('a comment in the last line is no part of its value', () => {
+  expect(parseEnvFile('A: 1\r\nB= # none\r\n# C=3\r\nD=4 # four')).toEqual({ B: '', D: '4' })
+})
