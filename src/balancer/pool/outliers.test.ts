@@ -127,6 +127,19 @@ test('a visitor who keeps one server silent with his own requests does not get i
   for (const run of RUNS) expect(simulate(site, run).confirmedAtMs, JSON.stringify(run)).toBeUndefined()
 })
 
+test('a server that passes its probe, but lets all its few requests time out, is confirmed at its first ejection', () => {
+  const outliers = new Outliers()
+  for (let second = 0; second < 120 && outliers.verdictOf('stalled') === undefined; second++) {
+    const requests = Number(second % 15 === 0)
+    const stalled = { ...NO_TRAFFIC, requests, broken: second < 30 ? 0 : requests, open: 2 }
+    const well = { ...NO_TRAFFIC, requests: 7, answers: 7 }
+    const servers = Object.entries({ stalled, well }).map(([key, traffic]) => ({ key, traffic }))
+    outliers.sample(servers, TIMEOUTS, second * 1_000)
+    for (const key of outliers.probed()) outliers.recordProbe(key, false, second * 1_000)
+  }
+  expect(outliers.verdictOf('stalled')).toEqual({ cause: 'hung', isEjected: true, isConfirmed: true })
+})
+
 describe('a server that is broken', () => {
   const broken = (fault: (asked: Asked) => Answer, servers = 3): Site => ({
     servers,

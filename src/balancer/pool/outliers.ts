@@ -321,7 +321,7 @@ function timedVerdictOf(history: History, nowMs: number): Outlier | undefined {
 function ejectionOf(
   history: History,
   peerCount: number,
-  { stallMs, canVisitorsChoose }: Limits,
+  { stallMs, serverMs, canVisitorsChoose }: Limits,
   nowMs: number,
 ): History['ejection'] {
   const { errors, silence, excused } = history
@@ -338,6 +338,9 @@ function ejectionOf(
   history.ejections++
   // A visitor who leaves before each answer makes his server look stalled.
   if (isFailing || !canVisitorsChoose) history.ejectionsWithoutGood++
+  // `leastconn` sends a stalled server so few requests that each further ejection would take a minute.
+  const hasTimedOut = isStalled && history.errorsInARow > 1 && nowMs - silence.sinceMs >= serverMs
+  if (hasTimedOut && !canVisitorsChoose) history.ejectionsWithoutGood = EJECTIONS_TO_CONFIRM
   history.didProbeFail = false
   return { cause: isFailing ? 'failing' : 'hung', sinceMs: nowMs, untilMs: nowMs + forMs }
 }
