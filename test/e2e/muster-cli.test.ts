@@ -126,7 +126,7 @@ test('without an agent, commands name the log of the unit and the error in the c
     /no agent answers[^]*systemctl status muster, and journalctl -u muster\n/,
   )
   expect(broken.stderr).toContain('muster.yaml:1:9: unknown key "nme" in node; did you mean "name"?')
-  expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up: muster init\n$/)
+  expect(isNew.stderr).toMatch(/no muster\.yaml yet\. To set it up: .*muster init here\n$/)
   expect(absent.stderr).toMatch(/no agent answers[^]*To start an agent: muster up\n$/)
 })
 

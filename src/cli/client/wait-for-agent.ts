@@ -1,4 +1,4 @@
-import { AgentUnreachableError, apiRequest } from '../../cluster/api/index.ts'
+import { AgentUnreachableError, apiRequest, LateAnswerError } from '../../cluster/api/index.ts'
 import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
@@ -32,14 +32,17 @@ async function isStarting(failure: unknown): Promise<boolean> {
 export async function printStartAdvice(failure: unknown): Promise<void> {
   const isForbidden = failure instanceof AgentUnreachableError && failure.isForbidden
   const state = await unitState('muster')
-  if (isForbidden || state === 'active') return
+  const isBusy = failure instanceof Error && failure.cause instanceof LateAnswerError
+  if (isForbidden || isBusy || state === 'active') return
   if (state === undefined) return printMessage('To start an agent: muster up')
   const { loadConfig } = await import('../../config/index.ts')
   let problem = ''
   try {
     const { files } = loadConfig({ env: process.env })
     if (files.length === 0)
-      return printMessage('This host has no muster.yaml yet. To set it up: muster init')
+      return printMessage(
+        'This host has no muster.yaml yet. To set it up: muster deploy from your computer, or muster init here',
+      )
   } catch (error) {
     problem = `\nIts configuration has an error:\n${messageOf(error)}`
   }

@@ -34,6 +34,7 @@ export type {
 } from './endpoints.ts'
 export {
   AgentUnreachableError,
+  LateAnswerError,
   ApiListenError,
   ApiResponseError,
   InvalidAnswerError,

@@ -51,7 +51,7 @@ export function noteOf(alert: Alert): string {
  * name keeps its case.
  */
 export function inSentence(words: string): string {
-  return words.replace(/^(The|Pools?) /, start => start.toLowerCase())
+  return words.replace(/^(A|The|Pools?) /, start => start.toLowerCase())
 }
 
 /**

@@ -91,7 +91,8 @@ export function summaryOf(all: readonly NamedImpact[]): Summary {
 
 /** Returns the summary for a time in which the agent did not run. */
 export function summaryOfGap(node: string, gap: Gap): Summary {
-  const detail = 'HAProxy may have served requests, but nobody has counted them.'
+  const detail =
+    'Nobody has counted its requests. After a stop, or while its host was off, none got through it.'
   const title = `Not known: ${inSentence(gapText(node, gap))}`
   return { status: 'unknown', title, impact: '', detail, sinceMs: gap.sinceMs }
 }
