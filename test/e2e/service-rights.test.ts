@@ -220,7 +220,7 @@ test('a restart reads env_file again, and the plan names the file and its variab
 
   writeFileSync(envFile, 'TOKEN=second\nNEW=2\n')
   const plan = await tier.ask(agent, 'plan')
-  expect(plan).toContain(`web: replaced, because ${envFile} has a new NEW, another TOKEN and no OLD`)
+  expect(plan).toContain(`web: replaced, because ${envFile} has another TOKEN, a new NEW and no OLD`)
   expect(plan).not.toContain('second')
   await tier.ask(agent, 'restart', 'web', '--no-wait')
   expect(await written(seen, 'second 2')).toEqual(['first 1', 'second 2'])
