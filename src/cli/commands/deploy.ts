@@ -136,9 +136,8 @@ async function runDeploy(options: DeployOptions): Promise<void> {
     throw new Error('other deploys keep coming first')
   } catch (failure) {
     terminal.say(work.signal.aborted ? 'interrupted' : `muster: ${errorText(failure)}`)
-    terminal.say(
-      'No release was switched, so all runs as before. A repeat of this command goes on from here.',
-    )
+    const advice = failure instanceof UsageError ? '' : ' A repeat of this command goes on from here.'
+    terminal.say(`No release was switched, so all runs as before.${advice}`)
     if (terminal.logPath !== undefined && !(failure instanceof UsageError))
       terminal.say(`The whole output: ${terminal.logPath}`)
     process.exitCode = exitCodeOf((failure as Error).cause ?? failure)

@@ -13,5 +13,6 @@ test('a server says that it does not know the status, if its balancers do not an
   const balancer = { name: 'lb-1', status: 'alive', tags: { role: 'balancer' } }
   expect(await askSilent([balancer])).toMatchObject({ status: 'unknown' })
   expect((await askSilent([balancer], false))?.title).toContain('ring key')
+  expect((await askSilent([{ ...balancer, status: 'left' }]))?.title).toContain('may be down')
   expect(await askSilent([])).toBeUndefined()
 })

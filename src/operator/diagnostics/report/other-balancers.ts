@@ -1,7 +1,7 @@
 /** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
 import type { BalancerView, Summary } from '../../../cluster/api/index.ts'
 import { type Clock, say } from '../../../base/tools/index.ts'
-import { balancersIn, otherBalancers } from '../../../cluster/tags/index.ts'
+import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import { mayKeep } from '../why/other-agents.ts'
@@ -154,10 +154,10 @@ export class OtherBalancerViews {
   }
 }
 
-/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if no balancer is alive */
+/** Asks the balancers for the summary, on a node that is not a balancer. @returns undefined if the ring has no balancer */
 export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
   const balancers = balancersIn(deps.serf)
-  if (balancers.length === 0) return undefined
+  if (balancers.length === 0) return summaryWithoutBalancers(deps)
   const hasKey = deps.peers.canAsk('GET /v1/view')
   const views = hasKey ? await askForViews(deps, balancers, undefined) : []
   if (views.length > 0) return summaryOf(views)
@@ -169,6 +169,18 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
     title: `Not known: ${why}.`,
     impact: '',
     detail: say`On ${balancers[0]}, run muster status.`,
+  }
+}
+
+/** It is not called an outage, because this node may be cut off, and HAProxy serves without its agent. */
+function summaryWithoutBalancers({ serf }: Deps): Summary | undefined {
+  const absent = serf.members().flatMap(({ name, tags }) => (isBalancer(tags) ? name : []))
+  if (absent.length === 0) return undefined
+  return {
+    status: 'unknown',
+    title: 'The site may be down: this host hears no balancer.',
+    impact: '',
+    detail: say`Check that Muster runs on ${absent}.`,
   }
 }
 
