@@ -42,6 +42,21 @@ test('a service can write its log on a full disk, and doctor and status name the
     )
 })
 
+test('a replica that starts on a full disk gets space for its log', async () => {
+  await using tier = await Tier.open()
+  const state = join(tier.directory, 'web-1/s')
+  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=24m tmpfs ${state}`)
+  const jobs = { command: ['sh', '-c', 'echo started; exec sleep 600'], scale: 1 }
+  const agent = tier.muster('web-1', 1, { services: { jobs } })
+  await eventually(
+    () => tier.exec('du', '-sm', state),
+    mib => Number.parseInt(mib, 10) > 11,
+  )
+  await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
+  await tier.ask(agent, 'scale', 'jobs', '2')
+  await until(() => agent.process.output.includes('jobs.2: started'))
+})
+
 test('a sink gets the access log, although the disk is full', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const [state, file] = [join(tier.directory, 'lb/s'), join(tier.directory, 'all.json')]

@@ -305,7 +305,7 @@ test('a service that ignores the stop signal is killed with its whole process gr
   await supervisor.stop()
   await gone(pid)
   await gone(child)
-  expect(readdirSync(stateDir())).toEqual(logFiles('web'))
+  expect(readdirSync(stateDir())).toEqual(['ballast', ...logFiles('web')])
   expect(readdirSync(join(directory, 'run'))).toEqual([])
 })
 
@@ -729,7 +729,7 @@ test('a service that was removed from the configuration is stopped with its own 
   await second.waitUntil(() => second.services().length === 0)
   expect(identify(pid)).toBeUndefined()
   expect(readFileSync(join(directory, 'bye'), 'utf8')).toBe('bye\n')
-  expect(readdirSync(stateDir())).toEqual(['.supervisor.lock', ...logFiles('web')])
+  expect(readdirSync(stateDir())).toEqual(['.supervisor.lock', 'ballast', ...logFiles('web')])
 })
 
 test('a service whose port has changed keeps the old port until it can be drained', async () => {
@@ -779,7 +779,12 @@ test('a removed service that ends by itself is not restarted, and only its log i
   process.kill(web as number, 'SIGKILL')
   await second.waitUntil(() => second.services().length === 0)
   expect(logged.filter(({ level }) => level !== 'info')).toEqual([])
-  expect(readdirSync(stateDir())).toEqual(['.supervisor.lock', ...logFiles('gone'), ...logFiles('web')])
+  expect(readdirSync(stateDir())).toEqual([
+    '.supervisor.lock',
+    'ballast',
+    ...logFiles('gone'),
+    ...logFiles('web'),
+  ])
 })
 
 test('a wait ends when its condition is true, after its timeout, on abort, and when the supervisor ends', async () => {
@@ -959,7 +964,7 @@ test('HAProxy keeps its pid and its lock when it reloads, and the next agent ado
   expect((await reached(second, status => status.state === 'ready')).pid).toBe(pid)
   await second.stop({ timeoutMs: 5000 })
   expect(identify(pid as number)).toBeUndefined()
-  expect(readdirSync(stateDir())).toEqual(logFiles('haproxy'))
+  expect(readdirSync(stateDir())).toEqual(['ballast', ...logFiles('haproxy')])
 })
 
 function nextLine(supervisor: Supervisor): Promise<void> {

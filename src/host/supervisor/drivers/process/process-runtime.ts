@@ -34,6 +34,7 @@ import { runFinish } from './finish.ts'
 import { reasonFromShim, takeStatus } from './shim.ts'
 import { launch, type ServicePaths, stdoutPath } from './launch.ts'
 import { LogTail } from '../../../logs/index.ts'
+import { makeRoomForLog } from './ballast.ts'
 import { outdatedSpecOf, type ProcessRecord, readRecord, RecordFile, recordOf } from './record.ts'
 import { StopSignal } from './stop-signal.ts'
 
@@ -80,6 +81,7 @@ export class ProcessRuntime implements Runtime {
     this.#deps = deps
     this.#events = events
     this.#recordFile = new RecordFile(paths.record, deps)
+    makeRoomForLog(paths.log)
     this.#tail = new LogTail(paths.log, spec.log_max_bytes, deps, line => events.output(line))
     if (spec.stdoutLog === undefined) return
     const { maxBytes } = spec.stdoutLog

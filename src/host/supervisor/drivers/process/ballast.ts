@@ -1,0 +1,31 @@
+import { execFile } from 'node:child_process'
+import { appendFileSync, statfsSync, statSync, truncateSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+
+/** The reserve of one log, its times, and the record of its service fit into this. */
+const SHARE_BYTES = 1.25 * 2 ** 20
+const BALLAST_BYTES = 8 * SHARE_BYTES
+
+/**
+ * Frees disk space for a new log, if the disk is full. Many programs crash when they cannot write a line, and
+ * a new log has no old lines to delete. The space comes from a ballast file beside the logs, as in CockroachDB.
+ * If the disk has plenty of space, that file is filled up instead. Never throws.
+ */
+export function makeRoomForLog(logPath: string): void {
+  const path = join(dirname(logPath), 'ballast')
+  try {
+    const { bavail, bsize } = statfsSync(dirname(logPath))
+    const bytes = statSync(path, { throwIfNoEntry: false })?.size ?? 0
+    const isNew = !statSync(logPath, { throwIfNoEntry: false })?.blocks
+    if (isNew && bavail * bsize < SHARE_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
+    else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) fill(path)
+  } catch {
+    // The service starts anyway, and its log reports a disk that cannot be written.
+  }
+}
+
+function fill(path: string): void {
+  appendFileSync(path, '', { mode: 0o600 })
+  truncateSync(path, BALLAST_BYTES)
+  execFile('fallocate', ['--keep-size', '--length', String(BALLAST_BYTES), path], () => undefined)
+}
