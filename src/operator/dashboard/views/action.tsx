@@ -24,21 +24,21 @@ interface Props extends Omit<ReportAction, 'path'> {
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
 export function Action({ label, command, method, path, done = '', question, takesReason }: Props) {
   const state = useSignal<{ command?: string; text?: string; status?: number; isAsking?: boolean }>({})
-  const isBusy = useSignal(false)
+  const running = useSignal('') // the button can get another command before the answer comes
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null
   const { text, status, isAsking } = state.value.command === command ? state.value : {}
   const isRefused = takesReason === true && status === 409
   const run = async (reason = '') => {
-    if (isBusy.value) return
-    isBusy.value = true
+    if (running.value === command) return
+    running.value = command
     const query = `${isRefused ? '&force=1' : ''}${reason && `&reason=${encodeURIComponent(reason)}`}`
     button.current?.focus()
     state.value = await request((typeof path === 'string' ? path : path()) + query, { method }).then(
       () => ({ command, text: done }),
       ({ message, status }: AgentError) => ({ command, text: sentence(message), status }),
     )
-    isBusy.value = false
+    if (running.value === command) running.value = ''
   }
   const hasForm = question !== undefined || takesReason === true
   const isOpen = isAsking === true || isRefused
@@ -48,7 +48,7 @@ export function Action({ label, command, method, path, done = '', question, take
         <button
           type="button"
           ref={button}
-          aria-disabled={isBusy.value}
+          aria-disabled={running.value === command}
           onClick={() => (hasForm ? (state.value = { command, isAsking: !isOpen }) : void run())}
         >
           {isOpen ? 'Cancel' : hasForm ? `${label}…` : label}
