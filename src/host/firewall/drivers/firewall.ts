@@ -196,7 +196,8 @@ export class Firewall {
   async #load(text: string): Promise<void> {
     if (text === this.#loaded) return
     const path = join(this.#config.runDir, 'firewall.nft')
-    writeFileSync(path, text === noTableText(this.#table) ? text : text + markText(this.#table, text))
+    const mark = text === noTableText(this.#table) ? '' : markText(this.#table, text)
+    writeFileSync(path, text + mark, { mode: 0o600 })
     await runProgram('nft', '-f', path)
     this.#loaded = text
     this.#refused = []
