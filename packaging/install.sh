@@ -2,19 +2,16 @@
 # sh install.sh VERSION [PACKAGE…]
 #
 # `muster deploy` runs this on a host, as root, in a temporary folder with Muster's files. It makes a Debian package of them,
-# and installs it together with the other packages. With - as VERSION, it installs only the others. It deletes the folder.
+# and installs it together with the other packages. With - as VERSION, it installs only the others.
 set -eu
 cd "$(dirname "$0")/.."
 folder=$PWD
-trap 'rm -rf "$folder"' EXIT
-trap '' HUP PIPE # dpkg must not end in the middle
 version=$1
 shift
 
-# One installation runs at a time. So another folder with a package in it is from a power cut, and an old one from a lost connection.
+# One installation runs at a time. A folder that nobody has locked is from a power cut.
 umask 077 && exec 9>/run/muster-install.lock && flock 9 && umask 022
-find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' ! -samefile . \
-  \( -mmin +60 -o -exec test -d {}/root \; \) -exec rm -rf {} +
+find /var/tmp -maxdepth 1 -type d -user root -name 'muster.??????' ! -samefile . -exec flock -n {} rm -rf {} \;
 
 if [ "$version" != - ]; then
   lib=root/usr/lib/muster

@@ -1,6 +1,7 @@
 /** Asks the hosts what they have, installs what they lack, and makes them one ring. */
 import { createHash } from 'node:crypto'
 import { createReadStream, existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { Readable } from 'node:stream'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { formatAddress, groupBy, joinNames, messageOf, VERSION } from '../../base/tools/index.ts'
@@ -151,6 +152,17 @@ export function missingPackages(
   ]
 }
 
+/** The folder is locked while this script runs, and is deleted at its end. dpkg must not end with the connection. */
+const UNPACK_AND_INSTALL = [
+  "trap '' HUP PIPE",
+  'folder=$(mktemp -d /var/tmp/muster.XXXXXX)',
+  `trap 'rm -rf "$folder"' EXIT`,
+  'exec 8<"$folder"',
+  'flock 8',
+  'tar --no-same-owner --ignore-zeros -xzf - -C "$folder"',
+  'sh "$folder/packaging/install.sh" "$@" 8<&-',
+].join('; ')
+
 /** Installs packages, and this Muster if the host has another one. A running agent hands over. @throws ProgramError */
 export async function install(
   host: FoundHost,
@@ -159,26 +171,16 @@ export async function install(
 ): Promise<void> {
   const { connection, facts, label } = host
   const { terminal, signal } = work
-  const options = { signal, onLine: (line: string) => terminal.progress(line, label) }
-  const folder =
-    (await connection.run(['mktemp', '-d', '/var/tmp/muster.XXXXXX'])).trim().split('\n').at(-1) ?? ''
-  const unpack = async (archive: Promise<string>) =>
-    connection.run(['tar', '--no-same-owner', '-xzf', '-', '-C', folder], {
-      ...options,
-      input: createReadStream(await archive),
-    })
   const processor = PROCESSORS[facts['processor'] ?? ''] ?? ''
-  try {
-    await unpack(once('muster', () => packMuster(work)))
-    if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
-      await unpack(once(processor, () => fetchNode(processor, work)))
-  } catch (failure) {
-    await connection.run(['rm', '-rf', folder]).catch(() => undefined) // or else a later install.sh does it
-    throw failure
-  }
+  const archives = [await once('muster', () => packMuster(work))]
+  // Node comes first, so that an upload that ends between the two has no install.sh.
+  if (needsMuster(host) && facts['node'] !== `v${pinnedNode().version}`)
+    archives.unshift(await once(processor, () => fetchNode(processor, work)))
   const what = needsMuster(host) ? VERSION : '-'
-  await connection.run(['sh', `${folder}/packaging/install.sh`, what, ...packages], {
-    ...options,
+  await connection.run(['sh', '-ec', UNPACK_AND_INSTALL, 'sh', what, ...packages], {
+    signal,
+    onLine: line => terminal.progress(line, label),
+    input: Readable.from(archives).flatMap((path: string) => createReadStream(path)),
     failure: 'the installation has failed:',
   })
   terminal.say(

@@ -103,7 +103,7 @@ a second line"
   echo "// another build, for $application" >>~/muster/dist/main.js
   # web-2 is as after a power cut in its last upgrade.
   ssh web-2 "sudo sed -i '/^Package: muster$/ { n; s/ok installed/reinstreq half-installed/ }' /var/lib/dpkg/status
-    sudo touch /var/lib/dpkg/updates/0000; sudo mkdir -p /var/tmp/muster.before/root"
+    sudo touch /var/lib/dpkg/updates/0000; sudo mkdir -p /var/tmp/muster.before"
   under_load 'another build of Muster' 0 5
   ssh web-2 'test ! -e /var/tmp/muster.before' || fail 'the files of an earlier upgrade are STILL there'
   for host in lb-1 web-1 web-2; do
