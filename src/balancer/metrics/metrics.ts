@@ -218,8 +218,10 @@ export class Metrics {
     if (serverSpanMs > 0) this.#replaced.clear()
     let timedCount = 0
     for (const [key, { series, seenAtMs }] of this.#servers) {
-      if (serverSpanMs > 0 && seenAtMs < atMs) series.metrics = NO_TRAFFIC
-      if (atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
+      const isAbsent = serverSpanMs > 0 && seenAtMs < atMs
+      if (isAbsent) series.metrics = NO_TRAFFIC
+      const isEmpty = isAbsent && Object.values(series.totals).every(total => total === 0)
+      if (isEmpty || atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
       else if (series.times.size > 0) timedCount++
     }
     for (const [key, answers] of groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {

@@ -1,4 +1,3 @@
-import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import {
   summaryLine,
   NotFoundError,
@@ -10,7 +9,7 @@ import {
 import { groupBy } from '../../../base/tools/index.ts'
 import type { EventLog, EventLogQuery, PoolServer } from '../../../base/event-log/index.ts'
 import { type Impact, IMPACTS } from '../alerts/impacts.ts'
-import { Timeline } from './timeline.ts'
+import { pack, Timeline, unpack } from './timeline.ts'
 import { ALL_IS_WELL, type Gap, NO_TROUBLE, summaryOfGap } from './summary.ts'
 
 /**
@@ -54,7 +53,7 @@ export class Past {
     )
     const summary = JSON.stringify(report.summary)
     if (reportJson !== this.#lastJson.report) {
-      const packed = deflateRawSync(JSON.stringify(report), { level: 1 }).toString('latin1')
+      const packed = pack(report)
       this.#reports.add(atMs, packed, packed.length)
     }
     if (summary !== this.#lastJson.summary) this.#summaries.add(atMs, report.summary, summary.length)
@@ -122,9 +121,7 @@ export class Past {
     if (summary === undefined) throw new NotFoundError(`${now.node} knows nothing of that time`)
     const packed = summary.status === 'unknown' ? undefined : this.#reports.at(atMs)
     const report =
-      packed === undefined
-        ? await this.#reportInEventLog(atMs, now)
-        : (JSON.parse(inflateRawSync(Buffer.from(packed, 'latin1')).toString()) as HealthReport)
+      packed === undefined ? await this.#reportInEventLog(atMs, now) : (unpack(packed) as HealthReport)
     return { atMs, report: { ...report, summary } }
   }
 

@@ -32,7 +32,7 @@ import {
   ownMetricsJson,
   type TrafficStore,
 } from '../traffic/traffic-store.ts'
-import { Timeline } from './timeline.ts'
+import { pack, Timeline, unpack } from './timeline.ts'
 
 export interface RingTrafficDeps extends AskDeps {
   readonly metrics: Pick<Metrics, 'all' | 'ofPool' | 'ofServer'>
@@ -90,9 +90,9 @@ const WAIT_MS = 700
 const ANSWER_VALID_MS = 3_500
 /**
  * The limits of the traffic history in memory: one sample every ten seconds, up to a total size of their
- * JSON.
+ * compressed JSON.
  */
-const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
+const PAST = { pauseMs: 10_000, bytesMax: 2 ** 20 }
 
 /**
  * Adds up the traffic of all balancers. Each balancer stores only its own traffic, and fetches that of
@@ -100,7 +100,7 @@ const PAST = { pauseMs: 10_000, charactersMax: 4 * 2 ** 20 }
  */
 export class RingTraffic {
   readonly #deps: RingTrafficDeps
-  readonly #past = new Timeline<{ readonly atMs: number; readonly json: string }>(PAST.charactersMax)
+  readonly #past = new Timeline<{ readonly atMs: number; readonly packed: string }>(PAST.bytesMax)
   readonly #heard = new Map<string, { readonly answer: OwnTraffic | Absence; readonly atMs: number }>()
   readonly #asking = new Map<string, Promise<void>>()
   /** The newest sample. Undefined while HAProxy does not answer. */
@@ -126,8 +126,8 @@ export class RingTraffic {
     this.#deps.store.add(rollupOf(sample))
     if (Math.abs(atMs - this.#keptAtMs) < PAST.pauseMs) return
     this.#keptAtMs = atMs
-    const json = JSON.stringify(ownTrafficJson(this.#own(sample, true)))
-    this.#past.add(atMs, { atMs, json }, json.length)
+    const packed = pack(ownTrafficJson(this.#own(sample, true)))
+    this.#past.add(atMs, { atMs, packed }, packed.length)
   }
 
   /** Asks the other balancers for their last second. Never throws, and waits only a moment. */
@@ -297,7 +297,7 @@ export class RingTraffic {
 
   #keptAt(atMs: number): unknown {
     const kept = this.#past.at(atMs)
-    return kept && atMs - kept.atMs < 2 * PAST.pauseMs ? JSON.parse(kept.json) : undefined
+    return kept && atMs - kept.atMs < 2 * PAST.pauseMs ? unpack(kept.packed) : undefined
   }
 }
 

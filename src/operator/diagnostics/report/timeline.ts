@@ -1,3 +1,5 @@
+import { deflateRawSync, inflateRawSync } from 'node:zlib'
+
 const HOUR_MS = 3_600_000
 
 /**
@@ -25,4 +27,13 @@ export class Timeline<T> {
   at(atMs: number): T | undefined {
     return this.#entries.findLast(entry => entry.atMs <= atMs)?.value
   }
+}
+
+/** Compresses a JSON value. The result is a text, because a small buffer would keep a large one in memory. */
+export function pack(value: unknown): string {
+  return deflateRawSync(JSON.stringify(value), { level: 1 }).toString('latin1')
+}
+
+export function unpack(packed: string): unknown {
+  return JSON.parse(inflateRawSync(Buffer.from(packed, 'latin1')).toString())
 }
