@@ -157,7 +157,8 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const next = agentFor(spec)
     await vi.waitFor(async () => expect(await next.runtime.find()).toBeUndefined(), LONG_TIMEOUT)
     await next.runtime.release({ remove: true })
-    expect(readdirSync(directory).sort()).toEqual(['web.log', 'web.log.times'])
+    const files = readdirSync(directory).filter(name => name !== 'ballast') // all services share it
+    expect(files.sort()).toEqual(['web.log', 'web.log.times'])
   })
 
   test('without its program gives the reason, as an error or in its output', async () => {
