@@ -5,7 +5,6 @@ import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf, poll } from '../../../src/base/tools/index.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import {
@@ -23,7 +22,6 @@ import type { AttackOrder } from './process.ts'
 
 const SILENCE_MS_MAX = 1_000
 const MEMORY_GROWTH_MAX = 2
-const WARM_UP_MS = 60_000
 const NAMES = ['lb', 'web-2', 'web-3']
 
 export interface AttackConfig {
@@ -47,10 +45,6 @@ export async function runHostileMember(
   )
   await using load = loadOn(tier)
   for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a ring in use has loaded
-  // An agent's memory also rises in its first minute without an attack.
-  const coldMib = await Promise.all(agents.map(agent => memoryMibOf(pidOf(agent))))
-  await pause(Math.min(WARM_UP_MS, config.seconds * 100))
-  config.say(`memory at the start, before the warm-up: ${coldMib.join(', ')} MiB`)
   const watches = await attack(tier, agents, config)
   await load.stop()
   const limits = watches.flatMap(({ name, silenceMs, firstMib, mibMax }) => {
