@@ -152,7 +152,7 @@ export function missingPackages(
   ]
 }
 
-/** The folder is locked while this script runs, and is deleted at its end. dpkg must not end with the connection. */
+/** This script locks its folder, and deletes it at the end. It ignores a lost connection, so dpkg can finish. */
 const UNPACK_AND_INSTALL = [
   "trap '' HUP PIPE",
   'folder=$(mktemp -d /var/tmp/muster.XXXXXX)',

@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { appendFileSync, statfsSync, statSync, truncateSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 
-/** The reserve of one log, its times, and the record of its service fit into this. */
+/** One new service needs this much space for its log and its state. */
 const SHARE_BYTES = 1.25 * 2 ** 20
 const BALLAST_BYTES = 8 * SHARE_BYTES
 
