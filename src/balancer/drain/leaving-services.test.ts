@@ -49,23 +49,41 @@ test('if the first balancer stays silent, the next one decides', async () => {
   expect(result).toEqual({ asked: 4, waited: [] })
 })
 
-test('after stop.drain, an instance that is replaced for its memory waits for a request, but not for WebSockets or sticky clients', async () => {
-  const open = [3, 3, 3, 2]
-  const askBalancers = async (_: unknown, { phase }: { phase: string }) => {
-    const sessions = phase === 'drain' ? (open.shift() ?? 2) : 0
-    return new Map([['lb', { sessions, tunnels: 2, hasStickyClients: phase === 'drain' }]])
-  }
+function behindOneBalancer(askBalancers: unknown): LeavingServices {
   const serf = {
     local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
     members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
   }
   const tags = { isDraining: () => true, drain: () => undefined, withdraw: () => undefined }
   const deps = { clock: systemClock, log: silentLog, serf, tags, drainsEndAtMs: () => undefined }
-  const leaving = new LeavingServices({
+  return new LeavingServices({
     ...deps,
     peers: { askBalancers },
     eventLog: { append: () => 0 },
   } as never)
+}
+
+test('a balancer that needs 800 ms for each answer is heard', async () => {
+  const heard = new Set<string>()
+  const leaving = behindOneBalancer(
+    async (call: { timeoutMs: number }, { phase }: { phase: string }) => {
+      if (call.timeoutMs < 800) return new Map()
+      heard.add(phase)
+      return new Map([['lb', { sessions: 0, hasStickyClients: false }]])
+    },
+  )
+  const service = { ...SERVICE, spec: { stop: { drain: 10_000 } } }
+  await leaving.drain(service as never, new AbortController().signal)
+  expect([...heard]).toEqual(['drain', 'out'])
+})
+
+test('after stop.drain, an instance that is replaced for its memory waits for a request, but not for WebSockets or sticky clients', async () => {
+  const open = [3, 3, 3, 2]
+  const askBalancers = async (_: unknown, { phase }: { phase: string }) => {
+    const sessions = phase === 'drain' ? (open.shift() ?? 2) : 0
+    return new Map([['lb', { sessions, tunnels: 2, hasStickyClients: phase === 'drain' }]])
+  }
+  const leaving = behindOneBalancer(askBalancers)
   const { signal } = new AbortController()
   const replaced = {
     spec: { stop: { drain: 0 } },

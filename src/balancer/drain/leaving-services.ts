@@ -23,10 +23,12 @@ import type { PeerQueries } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { drainLastServer } from './last-server.ts'
 import {
+  ANSWER_MS,
   type LastServerUse,
   POOL_CALL,
   type PoolAnswer,
   type PoolRequest,
+  QUERY_MS,
   SERVICE_CALL,
   type ServiceDrainRequest,
 } from './queries.ts'
@@ -361,9 +363,14 @@ export class LeavingServices implements Drainer {
   ): Promise<number | undefined> {
     const { serf, peers, clock, drainsEndAtMs } = this.#deps
     const { phase } = request
+    let misses = 0
     const queryBalancers = async () => {
-      const answers = await peers.askBalancers(SERVICE_CALL, request)
-      return { answers, balancers: balancersIn(serf) }
+      // A late answer is dropped. With a fixed time, a busy or distant balancer would never be heard.
+      const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: ANSWER_MS }, misses)
+      const answers = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
+      const balancers = balancersIn(serf)
+      if (balancers.some(balancer => !answers.has(balancer))) misses++
+      return { answers, balancers }
     }
     const untilMs = clock.nowMs() + waitMs
     const latestStopMs = phase === 'drain' ? untilMs + OUT_MS : untilMs // `out` follows `drain`

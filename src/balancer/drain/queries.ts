@@ -12,10 +12,10 @@ import type { Call } from '../../cluster/peers/index.ts'
 import type { PoolBelowMinimum } from './sentences.ts'
 
 /** Maximum wait for an answer. A balancer must query HAProxy before it can answer. */
-const ANSWER_MS = 1_000
+export const ANSWER_MS = 1_000
 /**
- * How long a stopping service waits for the balancers' answers. It is also the minimum time from one
- * query to the next.
+ * How long a stopping service waits for the balancers' answers at first. It is also the minimum time
+ * from one query to the next.
  */
 export const QUERY_MS = 250
 
