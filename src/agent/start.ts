@@ -16,6 +16,7 @@ import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
 import { callFailoverHook } from './components/failover-hook.ts'
 import { prepareFirewall, updateFirewall } from './components/firewall.ts'
+import { compactHeapInCrowd } from './drivers/compact-heap.ts'
 import {
   announceServices,
   createTags,
@@ -142,6 +143,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   expelAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
+  compactHeapInCrowd(node)
   renewCertificates(node, balancer, configuring)
   watchConfiguration(node, configuring)
 
