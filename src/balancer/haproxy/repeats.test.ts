@@ -167,6 +167,26 @@ test("a POST that the application answers with the request queue's status 425 ru
   expect([await secondRequest(site.http, '/425', '--data', 'x'), runsOf('/425')]).toEqual(['425', 1])
 })
 
+test('early hints give a request at most one more attempt', async () => {
+  const { servers, failures, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  for (const path of ['/close', '/425', '/500'])
+    failures[`/hint${path}`] = (request, response) => {
+      response.writeEarlyHints({ link: '</a.css>; rel=preload' })
+      setTimeout(() => failures[path]?.(request, response), 50)
+    }
+  const runsAfter = async (url: string, ...options: string[]) => {
+    await secondRequest(site.http, url, ...options)
+    return runsOf(url)
+  }
+  expect(await secondRequest(site.http, '/hint/500', '--data', 'x')).toBe('500')
+  expect(await runsAfter('/hint/close?post', '--data', 'x')).toBe(1)
+  // HAProxy 2 repeats nothing after a hint.
+  expect(await runsAfter('/hint/425', '--data', 'x')).toBeLessThanOrEqual(2)
+  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(3)
+  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(5)
+})
+
 test('a GET that was only near two crashes is repeated again after its next answer', async () => {
   const { servers, failures, runsOf } = await application(3)
   const site = await siteWith(servers)

@@ -33,8 +33,8 @@ export function watchLines(repeatsMax: number): string[] {
     return [
       ...forEachAttempt,
       `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
-      // This rule waits for the answer. So Lua runs only if none comes, or a 425.
-      `tcp-response content accept if ${IS_WHOLE} { status 100:424 426:999 }`,
+      // This rule waits for the answer. So Lua runs only if none comes, an interim one, or a 425.
+      `tcp-response content accept if ${IS_WHOLE} { status 200:424 426:999 }`,
       watch,
     ]
   return [
@@ -130,6 +130,12 @@ local function answer(txn, status, text)
   txn:done({ status = status, headers = headers, body = (text or 'The server gave no answer.') .. '\\n' })
 end
 
+-- A request that is never repeated has no \`url\`.
+local function give_up(txn, url)
+  if url then add_suspect(txn, url) end
+  return answer(txn, 502)
+end
+
 -- Waits for the server's answer. If the server closes the connection instead, and the request may
 -- not be repeated, answers 502. HAProxy itself would repeat the request, or close the client's
 -- connection, which makes a browser repeat it. A plain \`return\` leaves the request to HAProxy.
@@ -137,6 +143,14 @@ local function watch(txn, repeats_max)
   local url = txn:get_var('txn.muster_url')
   local status = txn.f:status()
   if status == 425 then return answer(txn, 425, 'Too early.') end -- HAProxy would take it for the request queue's
+  local is_suspect = (suspects[url] or 0) > now_ms()
+  local may_repeat = url and txn:get_var('txn.muster_sent') <= repeats_max and not is_suspect
+  if status and status < 200 and status ~= 101 then
+    -- An interim answer hides how the attempt ends. So HAProxy may repeat the last attempt, but only once.
+    if txn:get_var('txn.muster_interim') then return give_up(txn, url) end
+    if not may_repeat then txn:set_var('txn.muster_interim', 1) end
+    return
+  end
   if status then return url and clear_suspect(txn, url) end
   local since_ms = txn:get_var('txn.muster_since')
   local date_ms = txn.f:date() * 1000 + txn.f:date_us() // 1000 -- the clock of the rules. After a step of the system's clock, \`now_ms\` differs
@@ -153,10 +167,8 @@ local function watch(txn, repeats_max)
   if since_ms and date_ms - since_ms > timeout_ms - 20 then
     return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
   end
-  if url == nil then return answer(txn, 502) end -- never repeated
-  local is_suspect = (suspects[url] or 0) > now_ms()
-  if txn:get_var('txn.muster_sent') <= repeats_max and not is_suspect then return end
-  if not txn:get_var('txn.muster_excused') then
+  if may_repeat then return end
+  if url and not txn:get_var('txn.muster_excused') then
     -- A dying process resets the connections that it has not read. Such an attempt does not count, once.
     txn:set_var('txn.muster_excused', 1)
     if has_error then return end
@@ -169,8 +181,7 @@ local function watch(txn, repeats_max)
     -- Version 2.8 shows a reset in no way. But only the last server of a pool gets the repeat of its own request.
     if version:find('^2%.') and txn.f:nbsrv(txn.f:be_name()) <= 1 and not is_suspect then return end
   end
-  add_suspect(txn, url)
-  return answer(txn, 502)
+  return give_up(txn, url)
 end
 
 -- Waits until a server is up. HAProxy has not read the request's body, so its size does not matter.
