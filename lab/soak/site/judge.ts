@@ -96,6 +96,7 @@ function exceptionFor(
 ): string | undefined {
   const { result, method } = request
   if (hadTwoHolders(request, history)) return 'a split had given the address two holders'
+  if (wasOpenAtClockStep(request, history)) return 'HAProxy took a step of its clock for a timeout'
   if (typeof result === 'string')
     return hasLostBalancer(request, history)
       ? 'its connection was open on a balancer that failed'
@@ -116,6 +117,15 @@ function exceptionFor(
   if (result !== 502 && result !== 504) return undefined
   if (method === 'POST' && hits.length > 0) return 'a POST was open on a server that failed'
   return hits.length > 1 ? 'two servers failed under one GET' : undefined
+}
+
+/** HAProxy 2.6 can miss a step of the clock. Then all its timeouts end at once. libfaketime takes up to 2 s for a step. */
+function wasOpenAtClockStep(request: Request, { acts }: History): boolean {
+  if (typeof request.result === 'number' && request.result !== 504) return false
+  return acts
+    .filter(({ kind, hosts }) => kind === 'clock-jump' && hosts.includes(request.balancer ?? ''))
+    .flatMap(({ startMs, endMs }) => [startMs, endMs])
+    .some(stepMs => Math.abs(request.endMs - stepMs) < 2_500)
 }
 
 function separates({ kind, hosts }: Act, server: string, balancer: string): boolean {
