@@ -95,6 +95,21 @@ test('a POST whose server dies gets a 502 and runs once, also if the client repe
       }
 })
 
+test('an upload runs once if its server dies while all buffers are full', async () => {
+  let uploads = 0
+  const servers = await serversWith(2, ({ method, socket }, response) => {
+    if (method !== 'POST') return void response.end()
+    uploads++
+    setTimeout(() => socket.destroy(), 500)
+  })
+  const site = await siteWith(servers)
+  const file = join(temporaryDirectory(), 'upload')
+  writeFileSync(file, Buffer.alloc(40_000_000))
+  const answered = await secondRequest(site.http, '/', '--data-binary', `@${file}`, '-H', 'Expect:')
+  expect(['502', '000']).toContain(answered) // a client that still sends can get the reset first
+  expect(uploads).toBe(1)
+})
+
 test('a POST whose server dies runs once, also after the clock was set back', async () => {
   const { servers, runsOf } = await application(2)
   // Lua's clock does not follow such a step, so it is ahead. The soak makes a real step with libfaketime.

@@ -25,7 +25,11 @@ export function spawnSupervise(
     const stdout = accessLog === undefined ? 'ignore' : openSync(accessLog, 'a')
     child = spawn(command, args, { stdio: ['ignore', stdout, 'pipe'] })
     if (typeof stdout === 'number') closeSync(stdout)
-    child.stderr?.on('data', (text: Buffer) => log.debug({ text: text.toString() }, 'haproxy said'))
+    child.stderr?.on('data', (text: Buffer) => {
+      log.debug({ text: text.toString() }, 'haproxy said')
+      // HAProxy goes on after an error in Lua, so a test might not notice it.
+      if (text.includes('runtime error')) throw new Error(text.toString())
+    })
     child.once('error', error => log.error({ error: error.message }, 'haproxy cannot be started'))
     child.once('close', code => {
       child = undefined

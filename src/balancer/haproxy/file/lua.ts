@@ -163,7 +163,7 @@ local function watch(txn, repeats_max)
     act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
     return act.YIELD
   end
-  if not txn.req:may_recv() and not txn.req:full() then return end -- the client has left
+  if not txn.req:may_recv() and txn.req:output() == 0 then return end -- the buffer is not full, so the client has left
   if since_ms and date_ms - since_ms > timeout_ms - 20 then
     return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
   end
