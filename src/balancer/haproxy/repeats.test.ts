@@ -95,6 +95,18 @@ test('a POST whose server dies gets a 502 and runs once, also if the client repe
       }
 })
 
+test('a POST whose client has left runs once, and does not count as a death of its server', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  const socket = connect(site.port, new URL(site.http).hostname)
+  socket.write('POST /slow HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx')
+  await until(() => runsOf('/slow') === 1)
+  socket.destroy()
+  await until(() => site.requests().length === 1)
+  expect(site.requests()).not.toMatchObject([{ status: 502 }])
+  expect(runsOf('/slow')).toBe(1)
+})
+
 test('an upload runs once if its server dies while all buffers are full', async () => {
   let uploads = 0
   const servers = await serversWith(2, ({ method, socket }, response) => {
