@@ -112,6 +112,8 @@ export interface Site extends Omit<z.output<typeof site>, 'hosts'> {
   /** The sections besides `site` and `services`, as they were written. */
   readonly sections: Readonly<Record<string, unknown>>
   readonly place: SettingsSource['place']
+  /** True if the last file lacks this setting. A list counts as a whole. */
+  readonly isInherited: (path: Path) => boolean
 }
 
 /**
@@ -169,7 +171,12 @@ export function readSite(
   )
   const balancers = checked.site.balancers && find(checked.site.balancers, ['site', 'balancers'])
   assertNoProblems(problems)
-  return { ...checked.site, hosts, balancers, services, sections, place: merged.place }
+  const isInherited = (path: Path) =>
+    path.reduce<unknown>(
+      (own, key) => (isRecord(own) ? own[String(key)] : (own ?? undefined)),
+      sources.at(-1)?.value,
+    ) === undefined
+  return { ...checked.site, hosts, balancers, services, sections, place: merged.place, isInherited }
 }
 
 /** Returns the destination that a name means. The name may lack the user. */

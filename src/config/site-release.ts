@@ -56,6 +56,14 @@ export function withSecrets(
       message: `${path.join('.')}: ${message}`,
       ...site.place(path),
     })
+  // A staging site must not get the database of production by an oversight.
+  const refuseInherited = (path: Path) => {
+    if (site.isInherited(path))
+      report(
+        path,
+        `${site.name} inherits no secret. Set it in the file of -f, to its own value or to the same one`,
+      )
+  }
   const secrets: string[] = []
   const services = site.services.map(service => {
     const at = (key: string) => ['services', service.name, key]
@@ -67,12 +75,18 @@ export function withSecrets(
       } catch (failure) {
         report(at('env_file'), `cannot read it on this computer: ${messageOf(failure)}`)
       }
+    if (env_file !== undefined) refuseInherited(at('env_file'))
     secrets.push(...Object.values(all))
     for (const [key, given] of Object.entries({ environment, env }))
-      Object.assign(
-        all,
-        substitute(pairs.parse(given), at(key), variables, report, value => secrets.push(value)),
-      )
+      for (const [name, written] of Object.entries(pairs.parse(given) ?? {})) {
+        const used: string[] = []
+        Object.assign(
+          all,
+          substitute({ [name]: written }, at(key), variables, report, value => used.push(value)),
+        )
+        if (used.length > 0) refuseInherited([...at(key), name])
+        secrets.push(...used)
+      }
     const domains = substitute(service.domains, at('domains'), variables, report) as
       | string[]
       | undefined

@@ -89,6 +89,22 @@ test('a file for staging needs its own name, and its hosts replace those of prod
   expect(read('site: { name: test, hosts: { b: } }').hosts).toEqual([{ destination: 'b' }])
 })
 
+test.each([
+  ['env: { DB: $LIVE, MODE: x }', 'env: { MODE: y }', 'env: { DB: $TEST }'],
+  ['environment: [DB=$LIVE]', 'scale: 1', 'environment: [DB=$LIVE]'],
+  ['env_file: live.env', 'env: { DB: $TEST }', 'env_file: test.env'],
+])('staging does not inherit the secret in %s', (live, forgetful, complete) => {
+  const deploy = (own: string) => {
+    const files = [
+      { path: 'muster.yaml', text: `${HEAD}services: { job: { command: x, ${live} } }` },
+      { path: 'staging.yaml', text: `site: { name: test }\nservices: { job: { ${own} } }` },
+    ]
+    return withSecrets(readSite(files, {}), { LIVE: 'a', TEST: 'b' }, () => 'DB=c')
+  }
+  expect(() => deploy(forgetful)).toThrow('test inherits no secret')
+  expect(deploy(complete).secrets).toHaveLength(1)
+})
+
 test('domains become routes and certificates, and a name with two pools is refused', () => {
   const pools = { a: { domains: ['*.x.org', '*'] }, b: { domains: ['b.x.org', 'http://plain'] } }
   expect(balancer.parse({ pools }).frontends['http']).toMatchObject({
