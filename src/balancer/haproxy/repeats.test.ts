@@ -95,6 +95,16 @@ test('a POST whose server dies gets a 502 and runs once, also if the client repe
       }
 })
 
+test('a POST runs once, also if its server resets the connection before HAProxy waits for the answer', async () => {
+  const { servers, runsOf } = await application(2)
+  const site = await siteWith(servers)
+  const post = () => secondRequest(site.http, '/reset', '--data', 'x')
+  // It is a race, which about one request in ten loses.
+  for (let round = 0; round < 50; round++)
+    expect(await Promise.all([post(), post()])).toEqual(['502', '502'])
+  expect(runsOf('/reset')).toBe(100)
+})
+
 test('a POST whose client has left runs once, and does not count as a death of its server', async () => {
   const { servers, runsOf } = await application(2)
   const site = await siteWith(servers)

@@ -34,7 +34,8 @@ export function watchLines(repeatsMax: number): string[] {
       ...forEachAttempt,
       `tcp-response content set-var(txn.muster_since,ifnotset) date(0,ms) if ${IS_WHOLE}`,
       // This rule waits for the answer. So Lua runs only if none comes, an interim one, or a 425.
-      `tcp-response content accept if ${IS_WHOLE} { status 200:424 426:999 }`,
+      // After an early reset, version 3.2 would drop a rule that waits, and close the client's connection.
+      `tcp-response content accept if ${IS_WHOLE} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]
   return [
