@@ -143,7 +143,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   expelAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
-  compactHeapInCrowd(node)
+  compactHeapInCrowd(node.serf, node.scope)
   renewCertificates(node, balancer, configuring)
   watchConfiguration(node, configuring)
 

@@ -1,12 +1,12 @@
 import { setFlagsFromString } from 'node:v8'
-import { crowdPauseMs } from '../../base/tools/index.ts'
-import type { NodeContext } from '../components/context.ts'
+import { crowdPauseMs, type Scope } from '../../base/tools/index.ts'
+import type { GossipBackend } from '../../gossip/serf/index.ts'
 
 /**
  * Makes V8 compact its heap while the ring has a crowd of members. That saves about 20 MiB. It is off at
  * other times, because it makes a change in a large pool 2.5 times as slow.
  */
-export function compactHeapInCrowd({ serf, scope }: NodeContext): void {
+export function compactHeapInCrowd(serf: GossipBackend, scope: Scope): void {
   let isCompacting = false
   scope.defer(
     serf.onChange(() => {
