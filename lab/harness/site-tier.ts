@@ -81,7 +81,16 @@ export class SiteTier implements AsyncDisposable {
     const git = (...args: string[]) => execFileSync('git', args, { cwd, stdio: 'pipe' })
     git('init')
     git('add', '.')
-    git('-c', 'user.name=test', '-c', 'user.email=test@example.org', 'commit', '-m', version)
+    git(
+      '-c',
+      'user.name=test',
+      '-c',
+      'user.email=test@example.org',
+      'commit',
+      '--allow-empty',
+      '-m',
+      version,
+    )
   }
 
   /** Writes an application's `muster.yaml`. */

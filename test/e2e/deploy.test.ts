@@ -128,6 +128,8 @@ asRoot(
     await deploy(site)
     await deploy(site, ['--back'])
     await untilAllRun(site, [1, 2], 'v1')
+    expect(await deploy(site, [], 2)).toContain('this deploy would bring it back')
+    site.commit('shop', 'v3')
     await deploy(site)
     const jobs = await pidsOn(site, 2, 'shop_jobs')
     site.configure('shop', [1, 2, 3], servicesOf(site, { scale: 3 }))

@@ -67,11 +67,11 @@ const log: Log = {
 
 function fakeRing(): { serf: GossipBackend; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
-  const answerTo = (call: unknown, { phase }: { phase?: string }) => {
+  const answerTo = (call: { name: string }, { phase }: { phase?: string }) => {
     const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
     if (call === POOL_CALL)
       return { hasPool: true, isInTraffic: !isEjected, isEjected, isDrained: false, ...none }
-    if (call !== SERVICE_CALL)
+    if (call.name !== SERVICE_CALL.name)
       return { servers: 1, sessions: 0, getsNewClients: true, hasStickyClients: false }
     asked++
     return { sessions: phase === 'out' ? 0 : left, hasStickyClients: false }
@@ -80,7 +80,7 @@ function fakeRing(): { serf: GossipBackend; peers: PeerQueries } {
     local: () => local,
     members: () => [local, { ...local, name: 'lb', tags: { role: 'balancer' } }],
   }
-  const askBalancers = async (call: unknown, request: object) =>
+  const askBalancers = async (call: { name: string }, request: object) =>
     new Map([['lb', answerTo(call, request)]])
   return { serf, peers: { askBalancers } } as never
 }
