@@ -624,7 +624,7 @@ const HOLD_MS_MAX = 600_000
  * The minimum gap between `hold.time` and the longer `timeouts.server`. A waiting request must get its
  * answer before HAProxy ends it at `timeouts.server`.
  */
-export const HOLD_SPARE_MS = 500
+const HOLD_SPARE_MS = 500
 
 function completePool(
   name: string,

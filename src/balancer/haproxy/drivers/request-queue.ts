@@ -18,7 +18,6 @@ import {
   speaksPlainHttp,
   type WorkerUser,
 } from '../config/config.ts'
-import { HOLD_SPARE_MS } from '../config/schema.ts'
 import { forward, type ForwardLimits, HEADER_BYTES_MAX, WORKER_PID_HEADER } from './forward.ts'
 
 /** A pool whose requests wait here while it has no server. */
@@ -42,6 +41,9 @@ export interface QueuedPool {
   readonly forwardLimits: ForwardLimits | undefined
 }
 
+/** A busy agent can be this late. A server that starts on the same host is a usual cause. */
+const BUSY_MS = 2_000
+
 /** Returns the pools whose requests wait while there is no server. */
 export function queuedPools(config: BalancerConfig): QueuedPool[] {
   return Object.entries(config.pools).flatMap(([name, pool]) => {
@@ -50,7 +52,7 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
     const forwardLimits = speaksPlainHttp(pool)
       ? { connectMs: timeouts.connect, answerMs: timeouts.server }
       : undefined
-    const answerMsMax = timeouts.server - HOLD_SPARE_MS
+    const answerMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
     const limits = { waitMsMax: hold.time, answerMsMax, requestsMax: hold.requests, forwardLimits }
     return [{ name, path: queuePath(config, name), owner: config.workerUser, ...limits }]
   })
