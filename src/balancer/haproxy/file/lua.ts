@@ -153,6 +153,13 @@ local function watch(txn, repeats_max)
     return
   end
   if status then return url and clear_suspect(txn, url) end
+  local may_excuse = url and not may_repeat and not txn:get_var('txn.muster_excused')
+  -- Version 2.8 shows a reset in no way, and closes the client's connection if Lua yields after one.
+  -- But only the last server of a pool gets the repeat of its own request. So that attempt does not count, once.
+  if may_excuse and not is_suspect and txn.f:nbsrv(txn.f:be_name()) <= 1 and core.get_info().Version:find('^2%.[7-9]') then
+    txn:set_var('txn.muster_excused', 1)
+    return
+  end
   local since_ms = txn:get_var('txn.muster_since')
   local date_ms = txn.f:date() * 1000 + txn.f:date_us() // 1000 -- the clock of the rules. After a step of the system's clock, \`now_ms\` differs
   local is_upload = txn:get_var('txn.muster_upload')
@@ -169,18 +176,15 @@ local function watch(txn, repeats_max)
     return is_upload and answer(txn, 504) -- an upload may have lost its server after such a time
   end
   if may_repeat then return end
-  if url and not txn:get_var('txn.muster_excused') then
+  if may_excuse then
     -- A dying process resets the connections that it has not read. Such an attempt does not count, once.
     txn:set_var('txn.muster_excused', 1)
     if has_error then return end
     -- Version 2.6 has no code for a reset. It refuses to yield after one, and repeats the request.
-    local version = core.get_info().Version
-    if version:find('^2%.6') then
+    if core.get_info().Version:find('^2%.6') then
       act.wake_time(1)
       return act.YIELD
     end
-    -- Version 2.8 shows a reset in no way. But only the last server of a pool gets the repeat of its own request.
-    if version:find('^2%.') and txn.f:nbsrv(txn.f:be_name()) <= 1 and not is_suspect then return end
   end
   return give_up(txn, url)
 end
