@@ -143,6 +143,15 @@ export class Nemesis {
   }
 
   /** Lets a replica hang. Only Muster can end that. After ten minutes, its failures are no longer explained. */
+  /** Kills each web replica once, while it has open requests. In `run`, that is too rare to count on. */
+  async crashReplicas(): Promise<void> {
+    for (const host of this.#site.servers)
+      for (const { service, pid } of await host.replicas()) {
+        const crash = async () => void (await host.sh(`kill -USR2 ${pid}; sleep 5; kill -KILL ${pid}`))
+        if (service === 'web') await this.#fault('hang', [host], crash, { pid })
+      }
+  }
+
   async #hang(random: Random): Promise<void> {
     const host = chosen(this.#site.servers, random)
     const replicas = () => host.replicas().catch(() => []) // it has no power

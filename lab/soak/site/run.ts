@@ -76,6 +76,7 @@ export async function soakSite({ seed, minutes, repeatsPosts, say }: SoakConfig)
       ),
       repeat(async () => save(), 60_000, ending.signal),
     ])
+    if (repeatsPosts) await nemesis.crashReplicas()
     await nemesis.run(seed, visitors, AbortSignal.timeout(minutes * 60_000))
     say('the faults are over')
     await settle(hosts, history, say)
