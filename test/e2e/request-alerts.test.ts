@@ -71,6 +71,29 @@ test.concurrent('requests that hang are an outage, although the health check pas
   )
 })
 
+test.concurrent('a new agent knows of a request that has failed just before its start', async () => {
+  await using tier = await Tier.open()
+  let lb = await siteOf(tier, 1)
+  // On a busy machine, a start can take longer than the status looks back. Then this is repeated.
+  const failWithoutAgent = async () => {
+    await tier.ask(lb, 'handover')
+    await lb.process.exited
+    expect(await curl(...STATUS, `${tier.site}login`)).toBe('502 ')
+    lb = tier.startAgain('lb', 1)
+    const { summary } = await eventually(
+      () => apiRequest(lb.socket, 'GET /v1/summary'),
+      answer => answer.summary !== undefined,
+    )
+    return summary
+  }
+  await eventually(failWithoutAgent, summary => summary?.status === 'outage')
+  await untilDoctorSays(lb, /^GET \/login got a 502/)
+  await eventually(
+    () => curl(tier.site).then(() => apiRequest(lb.socket, 'GET /v1/summary')),
+    ({ summary }) => summary?.status === 'ok',
+  )
+})
+
 test.concurrent('doctor names timeouts.server, an unlisted proxy, and the address that has the connections', async () => {
   await using tier = await Tier.open()
   const pools = { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '2s' } } }

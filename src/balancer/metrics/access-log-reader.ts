@@ -31,6 +31,8 @@ const PAGES_MAX = 20
  */
 export const SAMPLE_LINES_MAX = 500
 const SAMPLE_BYTES_MAX = 96 * 1024
+/** How much of the log's end is read to find a past time, in the first try and in the next ones. */
+const TAIL_BYTES = [2 ** 16, 2 ** 19, 2 ** 22]
 const COMPLETE = ' -- '
 const ERROR = /^\d+ \S+ \S+ 5\d\d \S+ -- /
 const FAILED_CALL = new RegExp(` grpc=(?:${GRPC_FAULTS.join('|')})$`)
@@ -67,6 +69,24 @@ export class AccessLogReader {
     const { lines, weight } = this.#readLines(needsAll)
     // No counter shows a failed call. So the first one that is seen makes the next samples read all lines.
     if (lines.some(text => FAILED_CALL.test(text))) this.#samplesLeft = LATE_SAMPLES + 1
+    return this.#requestsIn(lines, weight, needsAll ? weight : 1)
+  }
+
+  /** Returns the requests that have ended between two wall clock times. It does not affect `read`. */
+  readBetween(sinceMs: number, untilMs: number): LoggedRequests {
+    // A line begins with its time. The log's own times are not exact for a time without an agent.
+    const timeOf = (text = '') => Number.parseInt(text, 10)
+    const end = this.#endOfLog()
+    let lines: string[] = []
+    for (const bytes of TAIL_BYTES) {
+      lines = this.#readPages(Math.max(0, end - bytes), end).lines.slice(end > bytes ? 1 : 0)
+      if (end <= bytes || timeOf(lines[0]) < sinceMs) break
+    }
+    const wanted = lines.filter(text => timeOf(text) >= sinceMs && timeOf(text) <= untilMs)
+    return this.#requestsIn(wanted, 1, 1)
+  }
+
+  #requestsIn(lines: readonly string[], weight: number, errorWeight: number): LoggedRequests {
     const parse = (texts: readonly string[]) =>
       texts.flatMap(text => this.#balancer.readAccessLine(text) ?? [])
     const sampleOf = (texts: readonly string[], weight: number): LogSample => ({
@@ -77,7 +97,7 @@ export class AccessLogReader {
       earlyEnds: parse(lines.filter(text => !text.includes(COMPLETE) || FAILED_CALL.test(text))),
       errors: sampleOf(
         lines.filter(text => ERROR.test(text)),
-        needsAll ? weight : 1,
+        errorWeight,
       ),
       all: sampleOf(lines, weight),
     }
@@ -92,6 +112,13 @@ export class AccessLogReader {
     const end = this.#endOfLog()
     const begin = this.#position > end ? 0 : this.#position // the log can begin again
     const from = needsAll ? begin : Math.max(begin, end - SAMPLE_BYTES_MAX)
+    const { lines, position } = this.#readPages(from, end)
+    this.#position = Math.max(position, end)
+    if (from > begin) lines.shift() // it is only the end of a line
+    return { lines, weight: position > from ? (this.#position - begin) / (position - from) : 1 }
+  }
+
+  #readPages(from: number, end: number): { lines: string[]; position: number } {
     const lines: string[] = []
     let position = from
     for (let pages = 0; pages < PAGES_MAX && position < end; pages++) {
@@ -100,9 +127,7 @@ export class AccessLogReader {
       position = page.next.get(ACCESS_LOG) ?? end
       if (!page.more) break
     }
-    this.#position = Math.max(position, end)
-    if (from > begin) lines.shift() // it is only the end of a line
-    return { lines, weight: position > from ? (this.#position - begin) / (position - from) : 1 }
+    return { lines, position }
   }
 
   #endOfLog(): number {

@@ -56,7 +56,7 @@ async function start(answers: Partial<BackendTotals>[] = [{ open: 1 }]) {
   const metrics = new Metrics({
     clock,
     log: silentLog,
-    accessLog: { read: () => undefined },
+    accessLog: { read: () => undefined, readBetween: () => expect.unreachable() },
     notableVisitors: async () => ({ full: undefined, proxies: [], addressCount: 0 }),
     serverCounters: async () => haproxy,
     longSessions: async () => {

@@ -135,6 +135,23 @@ export class Metrics {
     return this.#poolSampler.countNewFailures(pool)
   }
 
+  /**
+   * Returns the failures in the time before the next sample's, also those from before the agent's start.
+   * They are not added to the series, because the previous agent may have counted them.
+   * @returns a sample with the time of the last failure. Undefined if the access log has no failure
+   */
+  earlierFailures(spanMs: number): Sample | undefined {
+    const { clock } = this.#deps
+    const atMs = this.#lastAtMs ?? clock.nowMs()
+    const untilMs = clock.wallMs() - (clock.nowMs() - atMs)
+    const { pools, earlyEnds } = this.#poolSampler.readBetween(untilMs - spanMs, untilMs)
+    if (pools.size === 0) return undefined
+    const failures = [...pools.values()].flatMap(pool => pool.failures)
+    const wallMs = Math.max(...failures.map(({ lastMs }) => lastMs))
+    const noServers = { servers: [], serverSpanMs: 0, isReloaded: false, backups: [] }
+    return { atMs, wallMs, spanMs, pools, earlyEnds, timed: undefined, isSampled: true, ...noServers }
+  }
+
   async #everySecond(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
     for (let tookMs = 0; ; ) {

@@ -3,12 +3,12 @@ import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
 import { failureOf, isAbandoned, isFailedCall, mergeFailures, shownRequest } from './failures.ts'
 import { bucketOf } from './histogram.ts'
-import type { PoolSample, Sample, TimedAnswer } from './sample.ts'
+import { NO_REQUESTS, type PoolSample, type Sample, type TimedAnswer } from './sample.ts'
 import { SLOW_MS } from './slow-paths.ts'
 
 export interface PoolSamplerDeps {
   readonly balancer: Pick<Balancer, 'counters' | 'countWaiting' | 'poolOfBackend'>
-  readonly accessLog: Pick<AccessLogReader, 'read'>
+  readonly accessLog: Pick<AccessLogReader, 'read' | 'readBetween'>
 }
 
 type Change = ReturnType<typeof changeSince>
@@ -59,6 +59,26 @@ export class PoolSampler {
       timed: logged && timedIn(logged, this.#poolOf).filter(({ pool }) => pools.has(pool)),
       isSampled: (logged?.all.weight ?? 1) > 1,
     }
+  }
+
+  /** Returns the pools in which requests have failed between two wall clock times. Only the access log tells that. */
+  readBetween(sinceMs: number, untilMs: number): Pick<Sample, 'pools' | 'earlyEnds'> {
+    const logged = this.#deps.accessLog.readBetween(sinceMs, untilMs)
+    const { earlyEnds, errors, all } = logged
+    const failuresOf = failuresIn(logged, this.#poolOf)
+    const names = [...earlyEnds, ...errors.requests].flatMap(({ pool }) => this.#poolOf(pool) ?? [])
+    const pools = new Map<string, PoolSample>()
+    for (const name of new Set(names)) {
+      const isOwn = ({ pool }: AccessRecord) => this.#poolOf(pool) === name
+      const failures = failuresOf(name)
+      const failed = Math.round(sumOf(failures, 'count'))
+      const requests = Math.max(failed, Math.round(all.requests.filter(isOwn).length * all.weight))
+      const abandoned = earlyEnds.filter(isOwn).filter(isAbandoned).length
+      const answers = requests - abandoned
+      if (failed > 0)
+        pools.set(name, { ...NO_REQUESTS, requests, answers, failed, abandoned, failures })
+    }
+    return { pools, earlyEnds }
   }
 
   /** Counts the requests that have failed since the last `read`. @param pool default: all. @throws RuntimeSocketError */

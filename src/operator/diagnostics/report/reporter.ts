@@ -28,6 +28,7 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { EventLog, EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
+import { WINDOW_MS } from '../traffic/traffic-watch.ts'
 import { titleText, toShared } from '../alerts/groups.ts'
 import type { RequestAlert } from '../alerts/request-alert.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
@@ -184,6 +185,9 @@ export class Reporter {
     )
     await this.#gaps.start()
     await this.#pass()
+    // HAProxy has served without an agent, and `ok` promises that no request has just failed.
+    const earlier = balancing.metrics.earlierFailures(WINDOW_MS)
+    if (earlier !== undefined && this.#tracker.addSecond(earlier.wallMs, earlier, 0)) wake()
     scope.defer(balancing.metrics.onSample(sample => this.#tick(sample)))
     scope.defer(balancing.metrics.onMiss(() => this.#tick(undefined)))
     scope.defer(async () => {
