@@ -1,3 +1,4 @@
+import { readFile } from 'node:fs/promises'
 import { AgentUnreachableError, apiRequest, LateAnswerError } from '../../cluster/api/index.ts'
 import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
@@ -34,6 +35,8 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   const state = await unitState('muster')
   const isBusy = failure instanceof Error && failure.cause instanceof LateAnswerError
   if (isForbidden || isBusy || state === 'active') return
+  if (/^site:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
+    return printMessage('To ask the hosts of this site, write "muster site" in place of "muster".')
   if (state === undefined) return printMessage('To start an agent: muster up')
   const { loadConfig } = await import('../../config/index.ts')
   let problem = ''

@@ -26,7 +26,7 @@ import {
 } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type HostWork, missingPackages, needsMuster, onEach } from '../site/hosts.ts'
-import { changesOf } from '../site/plan-text.ts'
+import { changedVariables, changesOf } from '../site/plan-text.ts'
 import { run } from '../site/programs.ts'
 import { inForceOn, type Outcome, rollOut } from '../site/rollout.ts'
 import { FILE_OPTION, filesOf, loadSite, Session, SITE_FILE } from '../site/session.ts'
@@ -114,6 +114,7 @@ async function runDeploy(options: DeployOptions): Promise<void> {
         ? hosts.emptyTarget()
         : hosts.earlierTarget(options.back === true ? undefined : options.back)
     }
+    if (options.back !== undefined) await warnOfOldVariables(hosts, targetOf(), work)
     if (options.dryRun) return printPlan(hosts, targetOf(), work)
     if (sendsCode) await hosts.setUp()
     else if (inForceOn(hosts.members) === undefined)
@@ -161,6 +162,17 @@ function skippedOf(site: Site, { skip = [] }: DeployOptions): string[] {
     if (found === undefined) throw new UsageError(`--skip: ${name} is none of ${all.join(', ')}`)
     return found
   })
+}
+
+/** A way back can bring back a secret that has leaked. It is urgent, so a failure here does not stop it. */
+async function warnOfOldVariables(hosts: SiteHosts, { id }: Target, work: HostWork): Promise<void> {
+  const { site, terminal, signal } = work
+  const changed = await onEach(hosts.members, async ({ connection, agent }) => {
+    const earlier = await connection.stage(site.name, 'read', { id }, { signal }).catch(() => undefined)
+    return earlier && agent.release ? changedVariables(agent.release, earlier) : []
+  })
+  const names = [...new Set(changed.flat())].join(', ')
+  if (names !== '') terminal.say(`warning: these variables go back to their earlier values: ${names}`)
 }
 
 function printPlan(hosts: SiteHosts, target: Target, { site, terminal }: HostWork): void {

@@ -4,11 +4,6 @@ import type { Release } from '../../replicas/applications/schema.ts'
 
 /** Returns one line for each service or section that differs. */
 export function changesOf(before: Release | undefined, after: Release): string[] {
-  // The folder of the build is in many settings. It counts once, as "code".
-  const neutral = ({ build = '', settings }: Release) =>
-    JSON.parse(
-      build === '' ? JSON.stringify(settings) : JSON.stringify(settings).replaceAll(build, ''),
-    ) as Release['settings']
   const { services: old, ...oldSections } =
     before === undefined ? ({ services: {} } as Release['settings']) : neutral(before)
   const { services: next, ...sections } = neutral(after)
@@ -30,6 +25,19 @@ export function changesOf(before: Release | undefined, after: Release): string[]
       key => `${key}: ${key in oldSections ? 'changed' : 'new'}`,
     ),
   ]
+}
+
+/** Returns the variables that differ in the services that both releases have. */
+export function changedVariables(before: Release, after: Release): string[] {
+  const old = neutral(before).services
+  return Object.entries(neutral(after).services).flatMap(([name, service]) =>
+    name in old ? differingKeys(old[name]?.['env'], service['env']) : [],
+  )
+}
+
+/** Removes the folder of the build, which is in many settings. It counts once, as "the build". */
+function neutral({ build = '', settings }: Release): Release['settings'] {
+  return JSON.parse(JSON.stringify(settings).replaceAll(build, '')) as Release['settings']
 }
 
 function differingKeys(a: unknown, b: unknown): string[] {

@@ -102,6 +102,10 @@ export const OPERATIONS = {
     return {}
   },
 
+  async read({ id }: { id: string }, context: StageContext) {
+    return readRelease((await hostOf(context)).stateDir, context.application, Id.parse(id))
+  },
+
   /** Writes a release, unless the host has it, and lets the agent check it. */
   async store(
     request: { id: string; release?: Release | undefined; keepsDatabases: boolean },
