@@ -7,10 +7,10 @@ import { join } from 'node:path'
 
 const NAME = 'alive'
 /**
- * The pause between two updates of the file in `state_dir`. It can be long, because that file is needed
- * only after a boot, which empties `run_dir`.
+ * The pause between two updates of the file in `state_dir`. After a boot, which empties `run_dir`, the
+ * agent's end is known only this exactly.
  */
-const DISK_PAUSE_MS = 60_000
+const DISK_PAUSE_MS = 10_000
 
 export class Heartbeat {
   readonly #inMemory: string

@@ -126,7 +126,7 @@ function balancer(name = 'lb-1') {
 
 test('"All is well" needs an answered request, and an idle site raises no alarm', () => {
   const { after } = balancer()
-  const idle = 'ok: No trouble is known. No request was answered in the last minute.'
+  const idle = 'ok: No trouble is known. No answer was counted in the last minute.'
   expect(after(5, { requests: 0 })).toBe(idle)
   expect(after(1, { requests: 1 })).toBe('ok: All is well.')
   expect(after(60, { requests: 0 })).toBe(idle)
@@ -352,6 +352,11 @@ test('a drained host that is switched off is no outage', () => {
   )
 })
 
+test('the summary names a host that has left, as for a reboot', () => {
+  const facts = factsOf({ facts: { members: [{ ...MEMBER, status: 'left' }] } })
+  expect(summaryWithoutTrouble([], facts)).toContain('traffic. web-2 has left the ring.')
+})
+
 test('a refused connection or a heard balancer rules out that this balancer is cut off', () => {
   const codesWith = (alive: number, server: Partial<ServerFacts>) => {
     const ring = { ...RING, alive, failed: ['web-1', 'web-2', 'web-3'], failedTogether: 3 }
@@ -404,7 +409,7 @@ test('a count without the requests of a balancer says so', () => {
   expect(summaryOf([restarted, heard.status()])).toMatchObject({
     title: 'At least 300 requests failed in 3 s.',
     detail: expect.stringContaining(
-      'The agent of lb-2 did not run from 01:46:40 to 01:47:16 UTC.',
+      'The agent of lb-2 did not run from about 01:46:40 to 01:47:16 UTC. Requests of that time were not counted.',
     ) as string,
   })
 })

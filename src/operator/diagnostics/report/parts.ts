@@ -241,7 +241,12 @@ export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts
     drained.length === 0
       ? ''
       : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
-  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${offText.join('')}${onPurpose}`
+  const left = facts.members
+    .filter(({ name, status }) => status === 'left' && !off.some(({ server }) => server === name))
+    .map(({ name }) => name)
+  const leftText =
+    left.length === 0 ? '' : say` ${left} ${left.length === 1 ? 'has' : 'have'} left the ring.`
+  return `${ready} of ${formatCount(servers.length, 'server')} ${ready === 1 ? 'takes' : 'take'} traffic.${offText.join('')}${onPurpose}${leftText}`
 }
 
 /** Lists this node, then the other balancers that have not left, each with its own problem. */

@@ -32,12 +32,14 @@ const APART_MS = 3_000
  * gap, such as that of `muster handover`, is mentioned only if it makes a count incomplete.
  */
 const NOTABLE_GAP_MS = 5_000
+const DURING_GAP =
+  'Requests of that time were not counted. None gets through a balancer that is stopped or off.'
 
 /** The summary's sentence about users, for times when no request shows that users are affected. */
 const UNAFFECTED: Readonly<Record<Evidence, string>> = {
   stall: 'Requests come in, but are not answered yet.',
   answers: 'Users are not affected.',
-  nothing: 'No request was answered in the last minute.',
+  nothing: 'No answer was counted in the last minute.', // a new agent knows only a part of that minute
 }
 
 /**
@@ -57,6 +59,7 @@ export function summaryOf(all: readonly NamedImpact[]): Summary {
       ? gapText(balancer, { sinceMs: gapSinceMs, untilMs: gapUntilMs })
       : [],
   )
+  if (gaps.length > 0) gaps.push(DURING_GAP)
   const uncounted =
     sum.failed + sum.backupCount > 0 ? ifKnown`The count lacks requests of ${sum.uncounted}.` : ''
   const lines = (...parts: string[]) => [...parts, uncounted].filter(Boolean).join(' ')
@@ -91,17 +94,15 @@ export function summaryOf(all: readonly NamedImpact[]): Summary {
 
 /** Returns the summary for a time in which the agent did not run. */
 export function summaryOfGap(node: string, gap: Gap): Summary {
-  const detail =
-    'Nobody has counted its requests. After a stop, or while its host was off, none got through it.'
   const title = `Not known: ${inSentence(gapText(node, gap))}`
-  return { status: 'unknown', title, impact: '', detail, sinceMs: gap.sinceMs }
+  return { status: 'unknown', title, impact: '', detail: DURING_GAP, sinceMs: gap.sinceMs }
 }
 
 function gapText(node: string, { sinceMs, untilMs }: Gap): string {
   const [since = '', until = ''] = [sinceMs, untilMs].map(ms => utc(new Date(ms).toISOString()))
   const isSameDay = since.slice(0, 10) === until.slice(0, 10)
   const [from, to] = isSameDay ? [since.slice(11, 19), until.slice(11)] : [since, until]
-  return say`The agent of ${node} did not run from ${from} to ${to}.`
+  return say`The agent of ${node} did not run from about ${from} to ${to}.`
 }
 
 function worstFirst(a: BalancerImpact, b: BalancerImpact): number {
@@ -175,13 +176,14 @@ function tallyText(sum: Sum, isLong: boolean): string {
   const { failed, failedSeconds, httpStatus, waitedSeconds, downSeconds, backupCount, backup } = sum
   const seconds = (count: number) => formatAge(count * 1_000)
   const time = isLong && failedSeconds > 1 ? ` in ${seconds(failedSeconds + 1)}` : ''
+  const atLeast = sum.uncounted === '' ? '' : 'at least '
   const parts = [
     downSeconds > 0 &&
       say`No request got through${ifKnown` ${sum.through}`} for ${seconds(downSeconds)}`,
     // A wait for a server can be the short end of a long failure.
-    waitedSeconds > failedSeconds / 2 && `Users waited for ${seconds(waitedSeconds)}`,
+    waitedSeconds > failedSeconds / 2 && `Users waited for ${atLeast}${seconds(waitedSeconds)}`,
     backupCount > 0 &&
-      say`The backup server ${backup} got ${sum.uncounted === '' ? '' : 'at least '}${formatCount(backupCount, 'request')}`,
+      say`The backup server ${backup} got ${atLeast}${formatCount(backupCount, 'request')}`,
   ]
   const first = parts.find(Boolean)
   if (failed === 0) return first || ''
