@@ -51,6 +51,8 @@ RUN apt-get update \
   && apt-get install -y --no-install-recommends haproxy iproute2 keepalived nftables \
   && rm -rf /var/lib/apt/lists/*
 COPY packaging/muster-haproxy.yaml /etc/muster/muster.yaml
+# As in muster.service.
+ENV MALLOC_MMAP_THRESHOLD_=130000
 EXPOSE 80
 
 # Copies the programs that the agent runs, their libraries and the licenses to /small.

@@ -37,6 +37,7 @@ export interface AttackConfig {
 export async function runHostileMember(
   config: AttackConfig,
 ): Promise<{ faults: string[]; limits: string[] }> {
+  useEnvironmentOfUnit()
   await using tier = await Tier.open()
   const agents = [tier.balancer({}, {}, LONG_TIMEOUT_CHECK), startHost(tier, 2), startHost(tier, 3)]
   await eventually(
@@ -61,6 +62,13 @@ export async function runHostileMember(
   if (crashed.length === 0)
     await recover(tier, agents, config.say).catch(failure => faults.push(messageOf(failure)))
   return { faults, limits }
+}
+
+/** Gives the agents the variables that they have on a real host. One of them affects their memory. */
+function useEnvironmentOfUnit(): void {
+  const unit = new URL('../../../examples/service-managers/muster.service', import.meta.url)
+  for (const [, name = '', value] of readFileSync(unit, 'utf8').matchAll(/^Environment=(\w+)=(.*)$/gm))
+    process.env[name] = value
 }
 
 function startHost(tier: Tier, host: number): TierAgent {
