@@ -169,6 +169,11 @@ asRoot(
       ({ alerts = [], services }) =>
         alerts.some(({ code }) => code === 'release-outdated') && services[0]?.state === 'ready',
     )
+    await eventually(
+      () => apiRequest(site.agent(1).socket, 'GET /v1/summary'),
+      ({ summary }) =>
+        summary?.status === 'degraded' && summary.title === 'host-2 has missed a deploy.',
+    )
     // A restart changes no number of an application, so it does not admit the old release.
     const restart = ['restart', 'shop_web', '--everywhere', '--no-release', '--watch-for', '0']
     await expect(site.tier.ask(site.agent(1), ...restart)).rejects.toThrow('host-2 has waited')

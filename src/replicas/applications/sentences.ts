@@ -10,7 +10,7 @@ export type ApplicationAlert =
 export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-outdated': {
     topic: 'host',
-    level: 'warning',
+    level: 'error',
     title: has('missed a deploy'),
     sentence: ({ application, release }) =>
       say`this host has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. In the application's repository, run: muster deploy`,

@@ -216,3 +216,14 @@ test('a pool at min: 0 does not sleep if its replica crashes', () => {
     [],
   )
 })
+
+test('a lost host does not count as replaced if it also served a pool without `scale`', () => {
+  const servers = [{ ...DOWN, name: 'b:1', address: '10.0.0.7:1' }]
+  const facts = factsOf({ a: { serving: 5 }, b: { status: 'failed' }, facts: { servers } })
+  const members = facts.members.map(host => ({ ...host, tags: { ...host.tags, 'pool.blog': '3000' } }))
+  expect(
+    alertsOf({ ...facts, members, searchTerm: undefined })
+      .map(sentenceOf)
+      .join(),
+  ).toContain('without it, web has 5 of 5 replicas and pool blog gets no replacement')
+})

@@ -33,7 +33,7 @@ const APART_MS = 3_000
  */
 const NOTABLE_GAP_MS = 5_000
 const DURING_GAP =
-  'Requests of that time were not counted. None gets through a balancer that is stopped or off.'
+  'Requests of that time were not counted. If the balancer was stopped or off, they have failed.'
 
 /** The summary's sentence about users, for times when no request shows that users are affected. */
 const UNAFFECTED: Readonly<Record<Evidence, string>> = {

@@ -12,7 +12,7 @@ const FAILURES = {
   refused: about =>
     say`nothing listens on ${about.server.address}: connection refused${howOften(about)}${loopbackHint(about)}`,
   timeout: about =>
-    say`${request(about)} was not answered within the check's timeout${howOften(about)}: the process or its host is frozen or overloaded`,
+    say`${request(about)} was not answered within the check's timeout${howOften(about)}: the process is frozen or overloaded, or its host is off or cut off`,
   unreachable: about =>
     say`no connection to ${about.server.address}${haproxyWords(about)}${howOften(about)}; its host may be off or disconnected, or packets are dropped on the way`,
   tls: about => say`TLS fails${haproxyWords(about)}${howOften(about)}`,

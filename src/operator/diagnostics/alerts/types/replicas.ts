@@ -1,5 +1,5 @@
 /** Diagnoses of a service or pool with `scale`. */
-import { applicationOf } from '../../../../cluster/tags/index.ts'
+import { applicationOf, poolsIn } from '../../../../cluster/tags/index.ts'
 import {
   age,
   count,
@@ -234,14 +234,22 @@ function outdatedHosts({ replicas }: ReplicasCase): string[] {
 }
 
 function isReplaced(about: Case): boolean {
-  return sharedBy(about).every(({ serving, desired }) => serving >= desired)
+  const hasAll = sharedBy(about).every(({ serving, desired }) => serving >= desired)
+  return hasAll && poolsWithoutScale(about).length === 0
+}
+
+/** Returns the pools of a member in which nobody replaces its server. */
+function poolsWithoutScale(about: Case): string[] {
+  const scaled = about.facts.scaled.map(({ pool }) => pool)
+  return poolsIn(about.member?.tags ?? {}).filter(pool => !scaled.includes(pool))
 }
 
 function replacement(about: Case): string {
   const states = sharedBy(about).map(
     ({ name, serving, desired }) => say`${name} has ${serving} of ${count(desired, 'replica')}`,
   )
-  return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${states}`
+  const unscaled = poolsWithoutScale(about).map(pool => say`pool ${pool} gets no replacement`)
+  return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${[...states, ...unscaled]}`
 }
 
 function limitsOf({ min, max }: Pick<Replicas, 'min' | 'max'>): string {
