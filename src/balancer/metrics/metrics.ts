@@ -136,7 +136,7 @@ export class Metrics {
   }
 
   /**
-   * Returns the failures in the time before the next sample's, also those from before the agent's start.
+   * Returns the failures in the `spanMs` before the last sample, even if this agent did not run then.
    * They are not added to the series, because the previous agent may have counted them.
    * @returns a sample with the time of the last failure. Undefined if the access log has no failure
    */

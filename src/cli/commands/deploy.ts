@@ -164,11 +164,14 @@ function skippedOf(site: Site, { skip = [] }: DeployOptions): string[] {
   })
 }
 
-/** A way back can bring back a secret that has leaked. It is urgent, so a failure here does not stop it. */
+/** A rollback can restore a secret that has leaked. A rollback is urgent, so a failure here is only a warning. */
 async function warnOfOldVariables(hosts: SiteHosts, { id }: Target, work: HostWork): Promise<void> {
   const { site, terminal, signal } = work
-  const changed = await onEach(hosts.members, async ({ connection, agent }) => {
-    const earlier = await connection.stage(site.name, 'read', { id }, { signal }).catch(() => undefined)
+  const changed = await onEach(hosts.members, async ({ connection, agent, label }) => {
+    const earlier = await connection.stage(site.name, 'read', { id }, { signal }).catch(failure => {
+      terminal.say(`warning: cannot tell which variables go back: ${messageOf(failure)}`, label)
+      return undefined
+    })
     return earlier && agent.release ? changedVariables(agent.release, earlier) : []
   })
   const names = [...new Set(changed.flat())].join(', ')

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 
 const NAME = 'alive'
 /**
- * The pause between two updates of the file in `state_dir`. After a boot, which empties `run_dir`, the
- * agent's end is known only this exactly.
+ * The pause between two updates of the file in `state_dir`. A boot empties `run_dir`. Then the time of
+ * the last beat can be too early by this much.
  */
 const DISK_PAUSE_MS = 10_000
 
