@@ -123,9 +123,9 @@ function otherBalancersKnown({ certificates, serf }: Pick<ReportDeps, 'certifica
 }
 
 function managedMessage(status: CertificateStatus, nowMs: number): CertificateMessage {
-  const { host: name, certificate, balancers, isPending, orderedBy, problem } = status
+  const { host: name, certificate, balancers, isPending, isNew, orderedBy, problem } = status
   const common = { name, balancers, isPending, orderedBy, also: problem && { ...problem, name } }
-  if (certificate === undefined) return { code: 'certificate-missing', ...common }
+  if (certificate === undefined) return { code: 'certificate-missing', isNew, ...common }
   const { endsAtMs, renewAtMs } = certificate
   const code =
     endCode(certificate, nowMs) ?? (problem ? 'certificate-not-renewed' : 'certificate-valid')

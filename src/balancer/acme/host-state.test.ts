@@ -5,7 +5,7 @@ import { makeProblem, OrderError, type OrderProblem } from './problem.ts'
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000]
 const NO_ADDRESS = makeProblem('acme-no-address', '')
 
-const newState = () => new HostState('example.org', 'https://authority')
+const newState = () => new HostState('example.org', 'https://authority', 0)
 
 /** Lets all attempts of a week fail. @param code `crash`: the agent ends without a result. @returns their times */
 function failForAWeek(state: HostState, code: OrderProblem['code'] | 'crash'): number[] {
@@ -82,4 +82,14 @@ test('a clock that is set back does not make a pause longer', () => {
   state.beginAttempt('lb', 365 * DAY)
   state.correctTimes(DAY)
   expect(state.nextOrderMs('other')).toBe(DAY + 5_000)
+})
+
+test('a name is new for 30 s, or until its first order has failed', () => {
+  const state = newState()
+  const attempt = state.beginAttempt('lb-1', 0)
+  expect([state.isNew(29_000), state.isNew(30_000)]).toEqual([true, false])
+  state.recordFailure(attempt, new OrderError('acme-refused', 'no'), 1_000)
+  expect(state.isNew(1_000)).toBe(false)
+  state.beginAttempt('lb-1', 6_000)
+  expect(state.isNew(6_000)).toBe(false)
 })

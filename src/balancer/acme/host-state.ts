@@ -21,6 +21,8 @@ const PAUSE_SHARE_MAX = 1 / 20
  */
 const OWN_PAUSE_FACTOR = 1.1
 const RETRY_AFTER_MS_MAX = 7 * DAY
+/** The first certificate of a name usually comes within this time. */
+const FIRST_CERTIFICATE_MS = 30 * SECOND
 
 /**
  * The state of one host name on this balancer. Decides when to order. Does no I/O. Times are
@@ -37,6 +39,7 @@ export class HostState {
    * newest one.
    */
   inForce: Certificate | undefined
+  readonly #addedAtMs: number
   /** True if an operator has run `muster apply` since the last attempt. */
   #isRetryRequested = false
   #attempt: OrderAttempt | undefined
@@ -44,7 +47,14 @@ export class HostState {
   #selfCheck: (SelfCheck & { readonly atMs: number }) | undefined
   #selfCheckFailsSinceMs: number | undefined
 
-  constructor(host: string, authority: string, certificate?: Certificate, attempt?: OrderAttempt) {
+  constructor(
+    host: string,
+    authority: string,
+    nowMs: number,
+    certificate?: Certificate,
+    attempt?: OrderAttempt,
+  ) {
+    this.#addedAtMs = nowMs
     this.host = host
     this.authority = authority
     this.certificate = certificate
@@ -59,6 +69,13 @@ export class HostState {
 
   get selfCheckAtMs(): number | undefined {
     return this.#selfCheck?.atMs
+  }
+
+  /** True while a name that was just added waits for its first certificate, and no order has failed. */
+  isNew(nowMs: number): boolean {
+    const { count = 0, problem } = this.attempt ?? {}
+    const isRecent = Math.abs(nowMs - this.#addedAtMs) < FIRST_CERTIFICATE_MS
+    return this.inForce === undefined && isRecent && count <= 1 && problem === undefined
   }
 
   isDue(nowMs: number): boolean {

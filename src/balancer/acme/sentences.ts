@@ -14,7 +14,7 @@ import {
 } from '../../base/tools/index.ts'
 import type { CertificateStatus } from './index.ts'
 
-/** The state of a certificate. All codes except `certificate-valid` are errors. */
+/** The state of a certificate. All codes except `certificate-valid` are errors, unless the name is new. */
 export interface CertificateMessage {
   readonly code: `certificate-${'valid' | 'missing' | 'not-renewed' | 'expires' | 'expired' | 'unused'}`
   /** The host name, or the path of the user's own file. */
@@ -24,6 +24,8 @@ export interface CertificateMessage {
   readonly renewal?: string
   readonly balancers: readonly string[]
   readonly isPending?: boolean
+  /** True during the usual wait of a new name for its first certificate. */
+  readonly isNew?: boolean
   readonly orderedBy?: string | undefined
   /**
    * Why there is no newer certificate. The code `certificate-own` means that the file is the user's own,
@@ -136,7 +138,11 @@ const CERTIFICATE = {
 
 export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
   'certificate-valid': { ...CERTIFICATE, level: 'ok' },
-  'certificate-missing': { ...CERTIFICATE, impact: 'no-certificate' },
+  'certificate-missing': {
+    ...CERTIFICATE,
+    level: ({ isNew }) => (isNew === true ? 'notice' : 'error'),
+    impact: 'no-certificate',
+  },
   'certificate-not-renewed': CERTIFICATE,
   'certificate-expires': CERTIFICATE,
   'certificate-expired': { ...CERTIFICATE, impact: 'expired' },

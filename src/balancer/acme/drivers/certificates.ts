@@ -25,6 +25,8 @@ export interface CertificateStatus {
   readonly certificate: Omit<Certificate, 'pem'> | undefined
   /** True if a new certificate must be ordered, or if HAProxy has not loaded the newest one yet. */
   readonly isPending: boolean
+  /** True during the usual wait of a new name for its first certificate. */
+  readonly isNew: boolean
   /** The balancers that have this certificate. */
   readonly balancers: readonly string[]
   /** The balancer that orders a certificate now. */
@@ -147,7 +149,7 @@ export class Certificates {
     await files.putDamagedAside(hosts, this.#deps.log)
     for (const host of hosts.filter(host => !this.#states.has(host))) {
       const { certificate, attempt } = await files.read(host)
-      added.push(new HostState(host, directory, certificate, attempt))
+      added.push(new HostState(host, directory, clock.wallMs(), certificate, attempt))
     }
     for (const state of added) this.#states.set(state.host, state)
     if (added.some(state => state.isDue(clock.wallMs()))) {
@@ -232,7 +234,8 @@ export class Certificates {
       const orderedBy = this.#ordering?.host === host ? node : this.#otherOrdering(host)
       const problem = orderedBy === undefined ? this.#shownProblem(state) : undefined
       const isPending = state.isDue(clock.wallMs()) || certificate !== state.certificate
-      return { host, path: files.pemPath(host), certificate, isPending, balancers, orderedBy, problem }
+      const [path, isNew] = [files.pemPath(host), state.isNew(clock.wallMs())]
+      return { host, path, certificate, isPending, isNew, balancers, orderedBy, problem }
     })
   }
 

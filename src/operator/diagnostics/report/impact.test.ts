@@ -432,16 +432,18 @@ test('a balancer that does not answer is not called well', () => {
   )
 })
 
-test('the wait of a new site for its first certificate affects no user', () => {
-  const { after } = balancer()
-  const raised = [
-    { code: 'certificate-missing', name: 'example.org', balancers: [], also: undefined },
-  ] as const
-  after(1, { requests: 0, raised, servers: ALL_DOWN })
-  expect(after(1)).toBe('ok: All is well.')
-  expect(after(5, { raised })).toContain('Visitors cannot reach that site.')
-  expect(after(1)).toBe('ok: All is well.')
-  expect(after(31, { raised })).toContain('Browsers refuse that name.')
+test('the wait of a new site for its first certificate is no incident, unless it is overdue', () => {
+  const { after, status } = balancer()
+  const missing = {
+    code: 'certificate-missing',
+    name: 'example.org',
+    balancers: [],
+    also: undefined,
+  } as const
+  expect(after(5, { raised: [{ ...missing, isNew: true }] })).toBe('ok: All is well.')
+  after(1)
+  expect(summaryOf([status()]).detail).toBe('')
+  expect(after(5, { raised: [missing] })).toContain('Browsers refuse that name.')
   expect(after(1)).toBe('ok: The certificate for example.org was missing. It is over.')
 })
 

@@ -92,8 +92,6 @@ const MISSED_SAMPLES_MAX = 3
  * backup only after this long without such a request.
  */
 const OWN_REQUESTS_MS = 60_000
-/** The usual wait of a new name for its certificate. It is shown, but is no incident. */
-const ORDER_MS = 30_000
 
 /** Follows the faults of one balancer from their start to ten minutes after their end. */
 export class ImpactTracker {
@@ -334,10 +332,7 @@ export class ImpactTracker {
     if (impact === 'down' && getsNoRequests) return 'backup-down'
     // Visitors can have another cable than the ring.
     if (impact === 'cut-off' && (getsNoRequests || this.traffic.isAnswering(atMs))) return 'unsure'
-    if (impact !== 'no-certificate') return impact
-    // A new site waits for its first certificate and its first server. It has no users yet.
-    if (this.#emptyPools.length > 0) return 'unaffected'
-    return atMs - group.sinceMs < ORDER_MS ? 'no-site' : impact
+    return impact
   }
 
   #during(candidate: Candidate, { atMs, newFailures, facts }: Observed, state: State): BalancerImpact {
