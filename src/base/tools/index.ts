@@ -61,7 +61,18 @@ export { poll } from './poll.ts'
 export { Quota } from './quota.ts'
 export { type Random, seededRandom, shuffle, systemRandom } from './random.ts'
 export { DOWN_AFTER_MS, HOST_REPLICAS_MAX, REPLICAS_MAX } from './replica-limits.ts'
-export { age, count, ifKnown, joinNames, MISSING, say, share, size, utc } from './sentences.ts'
+export {
+  age,
+  count,
+  ifKnown,
+  joinNames,
+  MISSING,
+  say,
+  share,
+  size,
+  utc,
+  withoutQuoted,
+} from './sentences.ts'
 export { sentenceMaker, type Sentences } from './sentence-maker.ts'
 export { Scope } from './scope.ts'
 export {

@@ -73,6 +73,17 @@ export function joinNames(names: readonly string[]): string {
   return `${first.join(', ')} and ${last}`
 }
 
+/**
+ * Removes duplicate sentences, and sentences that are part of a longer one. For example, the alert about
+ * an empty pool contains the alert about its server.
+ */
+export function withoutQuoted(sentences: readonly string[]): string[] {
+  const unique = [...new Set(sentences)]
+  return unique.filter(
+    sentence => !unique.some(other => other !== sentence && other.includes(sentence)),
+  )
+}
+
 function join(parts: TemplateStringsArray, texts: readonly (string | undefined)[]): string {
   return shorten(String.raw({ raw: parts }, ...texts), SENTENCE_LENGTH_MAX)
 }

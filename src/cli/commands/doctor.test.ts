@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { AlertReport } from '../../cluster/api/index.ts'
 import { alertsIn } from './doctor.ts'
-import { withoutQuoted } from '../output/table.ts'
+import { withoutQuoted } from '../../base/tools/index.ts'
 
 const found = (code: string, level: AlertReport['level']) => ({
   code,

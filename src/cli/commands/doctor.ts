@@ -1,9 +1,9 @@
 import { apiRequest, type WhyReport } from '../../cluster/api/index.ts'
-import { isAtLeast } from '../../base/tools/index.ts'
+import { isAtLeast, withoutQuoted } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
-import { printableLines, withoutQuoted } from '../output/table.ts'
+import { printableLines } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const NEEDS_KEY =

@@ -8,13 +8,13 @@ import {
   type Summary,
   summaryLine,
 } from '../../cluster/api/index.ts'
-import { count, formatAge, isAtLeast, messageOf, shell } from '../../base/tools/index.ts'
+import { count, formatAge, isAtLeast, messageOf, shell, withoutQuoted } from '../../base/tools/index.ts'
 import { addressBalancerText, addressRole } from '../../balancer/vip/sentences.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { drainsText } from '../output/drain-text.ts'
 import { formatOf, print, printJson, printMessage } from '../output/output.ts'
 import { scaleText } from '../output/scale-text.ts'
-import { formatTable, printable, printableLines, withoutQuoted } from '../output/table.ts'
+import { formatTable, printable, printableLines } from '../output/table.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {

@@ -18,17 +18,6 @@ export function formatTable(
   return rows.map(row => formatRow(row).join('  ')).join('\n')
 }
 
-/**
- * Removes duplicate sentences, and sentences that are part of a longer one. For example, the alert about
- * an empty pool contains the alert about its server.
- */
-export function withoutQuoted(sentences: readonly string[]): string[] {
-  const unique = [...new Set(sentences)]
-  return unique.filter(
-    sentence => !unique.some(other => other !== sentence && other.includes(sentence)),
-  )
-}
-
 /** Characters that move the cursor, start a line, or change the direction of text. */
 export const CONTROL_CHARACTERS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 

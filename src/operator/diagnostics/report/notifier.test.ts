@@ -224,3 +224,17 @@ test('requests of a quiet site that fail far apart add up, and the end waits for
   await stay(all, 3)
   expect(messages()).toEqual(['lb-1 outage +web', 'lb-1 ok -web'])
 })
+
+test('a chat message says each thing once', async () => {
+  const { start, stay, path } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2'] })
+  await stay(all, 14, { alerts: ['disk'], status: 'outage' })
+  const texts = readFileSync(path, 'utf8')
+    .trim()
+    .split('\n')
+    .map(line => JSON.parse(line).text)
+  expect(texts[0]).toBe('lb-1: pool web is empty: web-2.')
+  // The summary of an outage can be about an earlier alert, so it is no repetition.
+  expect(texts[1]).toMatch(/^lb-1: A title\. disk\. Resolved: web-2 crashed\./)
+})

@@ -16,6 +16,7 @@ import {
   runHook,
   say,
   type StateFile,
+  withoutQuoted,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
@@ -226,7 +227,12 @@ export class Notifier {
     const before = this.#notified?.alerts ?? []
     const kept = before.filter(alert => !ended.includes(alert))
     const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
-    const message = wordsOf(summary, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
+    const { text, ...message } = wordsOf(
+      summary,
+      statusOf(alerts),
+      begun.filter(isAlert),
+      ended.filter(isAlert),
+    )
     const env = {
       NOTIFY_STATUS: message.status,
       NOTIFY_STATUS_BEFORE: statusOf(before),
@@ -234,7 +240,7 @@ export class Notifier {
       NOTIFY_SUMMARY: message.summary,
       NOTIFY_DETAIL: message.detail,
     }
-    const json = { text: `${node}: ${message.summary} ${message.detail}`.trim(), node, ...message }
+    const json = { text: `${node}: ${text}`, node, ...message }
     const startedMs = clock.nowMs()
     this.#isRunning = true
     const problem = await runHook(
@@ -269,7 +275,8 @@ function statusOf(alerts: Notified['alerts']): Status {
 
 /**
  * Makes the content of a notification. Its `summary` says which alerts have begun or ended. During an
- * outage, `summary` gives the impact on users instead.
+ * outage, `summary` gives the impact on users instead. `summary` and `detail` are like the subject and the
+ * body of a mail. `text` is for a chat, and says each thing once.
  */
 function wordsOf(
   summary: Summary,
@@ -296,12 +303,23 @@ function wordsOf(
           line !== summaryLine(summary) && summaryLine(summary),
           summary.status !== 'ok' && summary.detail,
         ]
-      : [listed(begun.map(({ sentence }) => sentence))]
+      : [listed(withoutQuoted(begun.map(({ sentence }) => sentence)))]
+  const detail = joined(...details, line !== over && over)
+  // The sentence of an alert says all that its title says.
+  const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
   return {
     status,
+    text:
+      first === undefined || hasOtherTitle
+        ? joined(line, detail)
+        : joined(...details, summary.impact, over),
     summary: line,
-    detail: [...details, line !== over && over].filter(Boolean).join(' '),
+    detail,
     firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),
     resolved: ended,
   }
+}
+
+function joined(...parts: readonly (string | false)[]): string {
+  return parts.filter(Boolean).join(' ')
 }
