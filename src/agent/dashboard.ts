@@ -217,6 +217,6 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
 
 function notBalancerText(serf: GossipBackend): string {
   const names = otherBalancers(serf).slice(0, 10).join(', ')
-  const advice = names === '' ? 'This host knows none.' : `Run muster dashboard on: ${names}`
+  const advice = names === '' ? 'This host knows none.' : `Run \`muster dashboard\` on: ${names}`
   return `Only balancers have the page, and ${serf.local().name} is not one. ${advice}`
 }

@@ -7,6 +7,7 @@ import { VERSION } from '../base/tools/index.ts'
 import { checkCommand, commandNameIn } from './options/arguments.ts'
 import { type CommandSpec, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
+import { withSiteHints } from './output/site-hints.ts'
 
 interface ListedCommand {
   /** Name and arguments, for example `event <name> [payload]`. */
@@ -314,7 +315,7 @@ function emptyProgram(): Command {
     .configureOutput({
       writeOut: text => {
         exitOnOutputError()
-        process.stdout.write(text)
+        process.stdout.write(withSiteHints(text))
       },
       outputError: (text, write) => write(text.replace(/^error: /, 'muster: ')),
     })

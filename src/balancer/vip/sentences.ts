@@ -94,7 +94,7 @@ export const ADDRESS_ALERTS: AlertTypes<AddressProblem | HookFailure> = {
     cause: ({ ip }) => say`No balancer holds ${ip}`,
     advice: () => ['See what keeps each balancer from it, on that host.', DOCTOR],
     sentence: ({ ip }) =>
-      say`no balancer holds ${ip}, so visitors cannot reach the site there. Run muster doctor on each balancer. ${arping(ip)} shows whether a machine answers`,
+      say`no balancer holds ${ip}, so visitors cannot reach the site there. Run \`muster doctor\` on each balancer. ${arping(ip)} shows whether a machine answers`,
   },
   'vip-vrrp-blocked': {
     topic: 'member',
@@ -185,7 +185,7 @@ export const MOVE_SENTENCES: Sentences<MoveMessage> = {
   'move-running': ({ ip, from, to }) =>
     say`the move of ${ip} from ${from} to ${to} has not ended, and another move would break the connections that ${from} still has. muster status counts them`,
   'move-not-taken': ({ ip, to }) =>
-    say`${to} has not taken ${ip} in time, so the address stays where it was. On ${to}, run muster doctor`,
+    say`${to} has not taken ${ip} in time, so the address stays where it was. On ${to}, run \`muster doctor\``,
 }
 
 export const addressSentence = sentenceMaker<AddressMessage>({

@@ -94,7 +94,7 @@ async function runDeploy(options: DeployOptions): Promise<void> {
   const terminal = new Terminal(
     site.name,
     site.hosts.map(host => labelOf(host.destination)),
-    options.verbose === true,
+    options,
   )
   terminal.hide(secrets)
   const work = { site, terminal, signal: interruptSignal(), folder: session.folder }
@@ -224,7 +224,6 @@ async function finish(
   const former = inForceOn(before)
   const nameOf = (id: string, commit?: string) =>
     shell`release ${id}` + (commit === undefined ? '' : ` (commit ${commit})`)
-  const file = options.file === undefined ? '' : shell` -f ${options.file}`
   const release = nameOf(target.id, target.commit)
   const sentences: Record<Ending['outcome'], string> = {
     unchanged: options.remove
@@ -233,9 +232,9 @@ async function finish(
     complete: options.remove
       ? `${site.name} is removed. Its data and its volumes are still on the hosts`
       : `${site.name} runs ${release}`,
-    incomplete: `${site.name} runs ${release}, but not on all hosts. To see them: muster site${file} status`,
-    failed: `${site.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}. To see more: muster site${file} logs --since 10m`,
-    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster site${file} status`,
+    incomplete: `${site.name} runs ${release}, but not on all hosts. To see them: muster status`,
+    failed: `${site.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}. To see more: muster logs --since 10m`,
+    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status`,
   }
   if (outcome !== 'unchanged' && outcome !== 'unknown')
     await onEach(before, ({ connection }) => connection.stage(site.name, 'prune', {})).catch(failure =>

@@ -8,9 +8,10 @@ import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
+import type { SiteOptions } from '../output/site-hints.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { FILE_OPTION, hasSiteFile, loadSite, Session } from '../site/session.ts'
-import { connectTo, HOST_OPTION, type SiteOptions } from './site.ts'
+import { connectTo, HOST_OPTION } from './site.ts'
 
 export const command: CommandSpec = {
   options: [FILE_OPTION, HOST_OPTION],

@@ -6,6 +6,7 @@ import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { findHost, type Site } from '../../config/site.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { interruptSignal, print, printMessage } from '../output/output.ts'
+import { type SiteOptions, siteVariables, withSiteHints } from '../output/site-hints.ts'
 import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { FILE_OPTION, loadSite, Session } from '../site/session.ts'
@@ -32,15 +33,13 @@ export const command: CommandSpec = {
   run: runSite,
 }
 
-export interface SiteOptions {
-  readonly file?: string
-  readonly host?: string
-}
-
 async function runSite(options: SiteOptions, args: readonly string[]): Promise<void> {
   if (args[0] === 'rollback' && options.host === undefined)
     throw new UsageError(
-      "to return to the release before, run: muster deploy --back. To undo an apply of a host's own file, add --host",
+      withSiteHints(
+        "to return to the release before, run: muster deploy --back. To undo an apply of a host's own file, add --host",
+        options,
+      ),
     )
   const site = loadSite(options)
   const all = site.hosts.map(({ destination }) => destination)
@@ -57,6 +56,8 @@ async function runSite(options: SiteOptions, args: readonly string[]): Promise<v
   const words = args.map((word, index) => (isService(word, index) ? fullNameOf(site.name, word) : word))
   const isAboutAll = args[0] === 'logs' && options.host === undefined && !args.includes('--everywhere')
   process.exitCode = await connection.interact([
+    'env',
+    ...siteVariables(options),
     'muster',
     ...words,
     ...(isAboutAll ? ['--everywhere'] : []),

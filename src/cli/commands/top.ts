@@ -127,5 +127,7 @@ async function askForReport(socket: string, preferred?: string, quit?: AbortSign
       problem = `cannot ask ${node}: ${messageOf(failure)}`
     }
   }
-  throw new NotFoundError(`${problem}. On ${balancers.join(' or ') || 'a balancer'}, run muster top`)
+  throw new NotFoundError(
+    `${problem}. On ${balancers.join(' or ') || 'a balancer'}, run \`muster top\``,
+  )
 }

@@ -1,4 +1,5 @@
 import { EXIT } from './exit.ts'
+import { withSiteHints } from './site-hints.ts'
 import { UsageError } from './usage-error.ts'
 
 export interface OutputOptions {
@@ -20,8 +21,13 @@ export function parseFormat(text: string): Format {
   throw new UsageError(`-o: "${text}" is not a format; use text or json`)
 }
 
-/** Prints data to standard output. */
+/** Prints a result for people to standard output. */
 export function print(text: string): void {
+  printVerbatim(withSiteHints(text))
+}
+
+/** Prints data to standard output, such as the lines of a log. No hint in it is changed. */
+export function printVerbatim(text: string): void {
   exitOnOutputError()
   process.stdout.write(`${text}\n`)
 }
@@ -42,12 +48,12 @@ const BROKEN_PIPE = 141
 
 /** Prints data as JSON. `compact` gives one line, for output with many records. */
 export function printJson(value: unknown, style: 'indented' | 'compact' = 'indented'): void {
-  print(style === 'compact' ? JSON.stringify(value) : JSON.stringify(value, undefined, 2))
+  printVerbatim(style === 'compact' ? JSON.stringify(value) : JSON.stringify(value, undefined, 2))
 }
 
 /** Prints a message for people to standard error. */
 export function printMessage(text: string): void {
-  process.stderr.write(`${text}\n`)
+  process.stderr.write(`${withSiteHints(text)}\n`)
 }
 
 /** Prints `data` with `-o json`, and otherwise `sentence` on standard error. */

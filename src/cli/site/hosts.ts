@@ -197,7 +197,7 @@ export function ringProblemOf(hosts: readonly FoundHost[]): string | undefined {
   const [first] = members
   const stranger = members.find(({ ringKey }) => ringKey !== first?.ringKey)
   if (stranger !== undefined)
-    return `${first?.label} and ${stranger.label} have different ring keys. Either they are in two rings, or a change of the key has stopped. To complete that: muster site keys --rotate`
+    return `${first?.label} and ${stranger.label} have different ring keys. Either they are in two rings, or a change of the key has stopped. To complete that: muster keys --rotate`
   const twin = members.find(
     ({ node }, index) => members.findIndex(other => other.node === node) < index,
   )

@@ -145,7 +145,7 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     topic: 'host',
     level: 'error',
     sentence: ({ service }) =>
-      say`this host has missed a deploy of ${service}, so it gets requests only if no other can. Put the new version in place there, then run there: ${shell`muster restart ${service}`}`,
+      say`this host has missed a deploy of ${service}, so it gets requests only if no other can. Put the new version in place there, then run \`${shell`muster restart ${service}`}\` there`,
   },
   'change-waits': {
     topic: 'service',

@@ -99,6 +99,7 @@ a second line"
   SECRET=first-secret
   muster deploy --back --dry-run 2>&1 | grep 'earlier values: SECRET$' || fail 'the old secret would come back SILENTLY'
   muster status 2>&1 | grep 'write "muster site"' || fail 'the laptop is NOT told how to ask the hosts'
+  muster site why nobody 2>&1 | grep 'muster site members' || fail 'a hint does NOT work on the laptop'
   under_load '--back' 0 5 --back
   sed -i 's/^  hosts: .*/  hosts: [lb-1, web-1, web-2]/' muster.yaml
   under_load 'a third host' 0 5

@@ -168,7 +168,7 @@ export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
     status: 'unknown',
     title: `Not known: ${why}.`,
     impact: '',
-    detail: say`On ${balancers[0]}, run muster status.`,
+    detail: say`On ${balancers[0]}, run \`muster status\`.`,
   }
 }
 
