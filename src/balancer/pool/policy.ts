@@ -1,3 +1,4 @@
+import { memberOf } from './names.ts'
 import type { Outlier } from './outliers.ts'
 import type { Reason } from './reason.ts'
 import { type Decision, isLastResort, isServing, type Server, type TargetState } from './server.ts'
@@ -130,7 +131,7 @@ function decideByLiveness(server: Readonly<Server>, context: DecisionContext): D
   const isLast = isServing(server) && context.othersServing === 0
   if (liveness === 'reaped' && !isLast) return remove({ code: 'reaped' })
   if (liveness === 'left') return drainAndRemove(server, context, 'left')
-  if (isGone) return dead('container-gone')
+  if (isGone) return dead({ code: 'container-gone' })
   return liveness === 'failed' ? decideFailed(server, context) : decideUnclaimed(server, context)
 }
 
@@ -203,7 +204,7 @@ function decideLostByList(server: Readonly<Server>, context: DecisionContext, li
   const { wanted, decision, isProven, downSinceMs, failedProbes } = server
   const isSilent = failedProbes >= FAILED_PROBES_MAX
   if (decision.isDead === true || isSilent || (isProven && downSinceMs !== undefined))
-    return { ...keep('maint', { code: 'list-lost-down', list }), isDead: true }
+    return dead({ code: 'list-lost-down', list })
   if (wanted.state === 'draining') return keep('drain', wanted.drain ?? { code: 'draining' })
   if (waitsForProbe(server, context)) return keep('entering', { code: 'unproven' })
   return keep('ready', { code: 'list-lost', list })
@@ -223,9 +224,10 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   // If the agent answers this balancer's ping, the address is still the member's, and a break does not count.
   if (wanted.agent !== 'answers') {
     if (decision.isDead === true) return decision
-    if (lastDownMs > server.livenessSinceMs - DETECTION_MS) return dead('failed-down')
-    if (isSilent) return dead('failed-silent')
-    if (isUnproven && wanted.state !== 'draining') return dead('failed-unproven')
+    if (lastDownMs > server.livenessSinceMs - DETECTION_MS)
+      return dead({ code: 'failed-down', member: memberOf(wanted) })
+    if (isSilent) return dead({ code: 'failed-silent' })
+    if (isUnproven && wanted.state !== 'draining') return dead({ code: 'failed-unproven' })
   }
   if (wanted.state === 'draining') return keep('drain', { code: 'failed-draining' })
   if (isUnproven) return keep('entering', { code: 'unproven' })
@@ -234,8 +236,8 @@ function decideFailed(server: Readonly<Server>, context: DecisionContext): Decis
   return keep('ready', { code: uncheckedAddress === undefined ? 'failed' : 'failed-answers' })
 }
 
-function dead(code: 'failed-down' | 'failed-silent' | 'failed-unproven' | 'container-gone'): Decision {
-  return { ...keep('maint', { code }), isDead: true }
+function dead(reason: Reason): Decision {
+  return { ...keep('maint', reason), isDead: true }
 }
 
 /**

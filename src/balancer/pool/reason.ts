@@ -55,11 +55,12 @@ type Cause =
       readonly heldBack?: string
     }
   /**
-   * The member has failed, so HAProxy's checks decide:
-   * - `failed-unproven`, `failed-draining`: the server was unproven or draining when the member failed
-   * - `failed-down`: the checks have failed, so the server stays out until its agent is back
+   * The member has failed, so HAProxy's checks decide. With `failed-unproven` and `failed-draining`, the
+   * server was unproven or draining when the member failed.
    */
-  | { readonly code: 'failed' | 'failed-unproven' | 'failed-draining' | 'failed-down' }
+  | { readonly code: 'failed' | 'failed-unproven' | 'failed-draining' }
+  /** The member and the checks have failed, so the server stays out until the member's agent is back. */
+  | { readonly code: 'failed-down'; readonly member: string }
   /**
    * The member ran in a container, with its agent as the main process. The container has ended, and
    * something else has the container's address now.

@@ -12,8 +12,8 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     topic: 'host',
     level: 'error',
     title: has('missed a deploy'),
-    sentence: ({ application, release }) =>
-      say`this host has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. In the application's repository, run: muster deploy`,
+    sentence: ({ node, application, release }) =>
+      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. In the application's repository, run: muster deploy`,
   },
   'release-not-applied': {
     topic: 'host',

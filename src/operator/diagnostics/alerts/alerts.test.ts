@@ -603,8 +603,8 @@ const SITUATIONS: readonly Situation[] = [
   ['event-log', 'error', node({ eventLogProblem: 'the disk is full' }), ['lb-1', 'the disk is full']],
   [
     'failed-members',
-    'warning',
-    node({ ring: { ...RING, failed: ['web-9'] } }),
+    'error',
+    node({ balancer: undefined, ring: { ...RING, failed: ['web-9'] } }),
     ['1 member', 'muster why web-9', 'muster force-leave web-9'],
   ],
   // pool

@@ -1,6 +1,7 @@
 /** Makes the one list of alerts from the facts. The most important alert comes first. */
 import { groupBy, isAtLeast, LEVELS, memoize, type Topic } from '../../../base/tools/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
+import { applicationOf } from '../../../cluster/tags/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { addressesIn, problemsOf } from './addresses.ts'
 import { type Alert, fromRaised, fromReported, makeAlert, sentenceOf } from './alert.ts'
@@ -75,8 +76,8 @@ export function missingServers(cases: readonly Case[]): Case[] {
  */
 export const caseAlerts = memoize((about: Case): readonly Alert[] => {
   const found = applyRules(CASE_RULES, about)
-  // One alert stands for all replicas of a lost host.
-  if (found[0]?.code === 'host-lost') return [found[0]]
+  // A failed member explains all else that is wrong with its servers.
+  if (found[0]?.code === 'host-lost' || found[0]?.code === 'failed') return [found[0]]
   // People drain a server to work on it. So it may crash, stop or be switched off, unless they ask for it.
   const isDrained =
     found[0]?.code === 'drained' &&
@@ -105,9 +106,14 @@ function allAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case
   const raised = raisedAlerts(facts)
   const ofTopics = (...topics: Topic[]) => raised.filter(({ type }) => topics.includes(type.topic))
   const ofNode = [...ofTopics('host'), ...applyRules(NODE_RULES, node), ...ofTopics('member')]
+  const ofReplicas = facts.scaled.flatMap(replicas =>
+    replicaAlerts(facts, replicas).filter(
+      ({ code }) => code !== 'missed-deploy' || !doHostsReportMissedDeploy(replicas, facts, raised),
+    ),
+  )
   const groups = [
     ...[...ofNode.filter(isBlinding), ...ofNode].map(alert => [alert]),
-    ...facts.scaled.flatMap(replicas => replicaAlerts(facts, replicas)).map(alert => [alert]),
+    ...ofReplicas.map(alert => [alert]),
     ...ofPools.filter(isNotable).map(alert => [alert]),
     ...cases.map(about => causesOf(caseAlerts(about).filter(isNotable))),
     ...[...raised, ...environmentAlerts(facts)].map(alert => [alert]),
@@ -121,6 +127,21 @@ function allAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case
     ...reported.map(alert => [fromReported(alert, facts)]),
   ])
   return alerts.length > 0 ? alerts : [makeAlert('well', node)]
+}
+
+/** True if each outdated host of a service has its own alert, which covers its whole application. */
+function doHostsReportMissedDeploy(
+  replicas: Replicas,
+  facts: Facts,
+  raised: readonly Alert[],
+): boolean {
+  const reports = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
+  return (
+    applicationOf(replicas.name) !== undefined &&
+    replicas.hosts.every(
+      host => !host.isOutdated || reports.some(({ subject }) => subject === host.name),
+    )
+  )
 }
 
 function searchedAlerts(facts: Facts, ofPools: readonly Alert[], cases: readonly Case[]): Alert[] {

@@ -18,7 +18,7 @@ import {
 } from '../../../cluster/tags/local-replicas.ts'
 import type { Demand } from '../../../replicas/autoscaler/index.ts'
 import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
-import { causeOf, nextStepOf, sentenceOf } from './alert.ts'
+import { causeOf, codeOf, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf, sleepingPools } from './alerts.ts'
 
 const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
@@ -226,4 +226,49 @@ test('a lost host does not count as replaced if it also served a pool without `s
       .map(sentenceOf)
       .join(),
   ).toContain('without it, web has 5 of 5 replicas and pool blog gets no replacement')
+})
+
+test.each([
+  ['with scale', { 'pool.web': '3000', 'pool.blog': '3001' }, {}],
+  ['without scale', { 'pool.shop': '3000', 'pool.blog': '3001' }, { scaled: [] }],
+])(
+  'doctor names a dead host of two applications once, and says how to remove it: %s',
+  (_, tags, more) => {
+    const pools = Object.keys(tags).map(tag => tag.slice('pool.'.length))
+    const alerts = doctorOn({
+      b: { status: 'failed' },
+      facts: {
+        members: [{ ...MEMBER, name: 'b', status: 'failed', tags, endpoints: [] }],
+        servers: pools.map(pool => ({ ...DOWN, pool, name: 'b', state: 'maint', why: 'failed-down' })),
+        ring: { ...RING, balancers: ['lb-1'], failed: ['b'] },
+        ...more,
+      },
+    })
+    expect(alerts).toMatchObject([{ code: 'host-lost', pools }])
+    expect(alerts.map(sentenceOf)[0]).toContain('If it does not come back: muster force-leave b')
+  },
+)
+
+test('doctor names a missed deploy once, even if the host itself does not report it', () => {
+  const facts = { ...factsOf({ b: { isOutdated: true } }), searchTerm: undefined }
+  const scaled = facts.scaled.map(replicas => ({ ...replicas, name: 'shop_web' }))
+  const texts = { title: '', pastTitle: '', sentence: 'b has missed a deploy of shop' }
+  const report = {
+    id: 'b',
+    node: 'b',
+    code: 'release-outdated',
+    subject: 'b',
+    isInhibited: false,
+    ...texts,
+  }
+  expect(alertsOf({ ...facts, scaled }).map(codeOf)).toEqual(['missed-deploy'])
+  expect(alertsOf({ ...facts, scaled, reported: [report] }).map(codeOf)).toEqual(['release-outdated'])
+})
+
+test('a worker that is about to start for the first time is no error', () => {
+  const levelAfter = (stateAgeMs: number) => {
+    const worker = { ...SERVICE, name: 'jobs', pool: undefined, state: 'stopped', stateAgeMs }
+    return doctorOn({ facts: { services: [worker] } })[0]?.level
+  }
+  expect([levelAfter(100), levelAfter(60_000)]).toEqual(['intended', 'error'])
 })

@@ -1,6 +1,6 @@
 /** The rules that find alerts in the facts. `types/` has the words of each code. In each list, causes come before their symptoms. */
 import { groupBy, memoize, sumOf } from '../../../base/tools/index.ts'
-import { isBalancer } from '../../../cluster/tags/index.ts'
+import { isBalancer, poolsIn } from '../../../cluster/tags/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../balancer/metrics/index.ts'
 import { failsMoreOften } from '../../../balancer/pool/index.ts'
 import { type Alert, makeAlert, makeCaseAlert } from './alert.ts'
@@ -181,11 +181,19 @@ function isEnteringReplica(c: Case): boolean {
 }
 
 /**
- * True if the case's member has failed, is out of traffic, and served only replicas of services with
- * `scale`.
+ * True if the case's member has failed and is out of traffic, and one alert must stand for all its
+ * servers: it ran replicas of a service with `scale`, or it served several pools.
  */
 function isLostHost(c: Case): boolean {
-  return c.member?.status === 'failed' && !isServing(c) && isBetweenReplicas(c)
+  if (c.member?.status !== 'failed' || isServing(c)) return false
+  return sharedBy(c).length > 0 || poolsIn(c.member.tags).length > 1
+}
+
+/** Makes the alert `host-lost`. It can explain failed requests in each pool of the host. */
+function lostHostAlert(c: Case): Alert | undefined {
+  if (!hasPart(c, 'member') || !isLostHost(c)) return undefined
+  const alert = makeCaseAlert('host-lost', { ...c, name: c.member.name }, c)
+  return { ...alert, pools: [...new Set([...alert.pools, ...poolsIn(c.member.tags)])] }
 }
 
 function isOnWrongPort({ service }: Case): boolean {
@@ -306,7 +314,7 @@ export const CASE_RULES: readonly Rule<Case>[] = [
     'partition',
     having('member', c => c.member.status === 'failed' && isPartition(c)),
   ),
-  rule('host-lost', c => isLostHost(c) && { ...c, name: c.member?.name ?? c.name }),
+  lostHostAlert,
   rule(
     'failed',
     having('member', c => c.member.status === 'failed' && !isServing(c) && !isLostHost(c)),
@@ -489,7 +497,11 @@ export const NODE_RULES: readonly Rule<Named>[] = [
     return drift && { ...c, drift }
   }),
   ruleFor('vip-no-backup', c => withoutBackup(c).length > 0 && leftBalancers(c).length > 0 && c),
-  ruleFor('failed-members', c => lostMembers(c).length > 0 && !isPartition(c) && c),
+  // A balancer has an alert for each of these members.
+  ruleFor(
+    'failed-members',
+    c => !c.facts.balancer && lostMembers(c).length > 0 && !isPartition(c) && c,
+  ),
   ruleFor('missing-setting', c => {
     const settings = c.facts.balancer?.missingSettings ?? []
     return settings.length > 0 && { ...c, settings }

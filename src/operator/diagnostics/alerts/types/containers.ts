@@ -57,13 +57,13 @@ export const CONTAINER_ALERTS = typesOf<ContainerCase>('container')({
   'container-unknown': {
     level: 'error',
     sentence: about =>
-      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not taken its labels. muster doctor there says why`,
+      say`${containerText(about)} gets no requests for ${wantedText(about)}, because ${about.facts.pools[0]?.balancer} has not taken its labels. \`muster doctor\` there says why`,
     title: is('refused by the balancer'),
   },
   'container-ready': {
     level: 'ok',
     sentence: about =>
-      say`${containerText(about)} is ready for ${wantedText(about)}. muster why on a balancer says whether it gets requests`,
+      say`${containerText(about)} is ready for ${wantedText(about)}. \`muster why\` on a balancer says whether it gets requests`,
   },
   'container-notes': {
     level: 'intended',

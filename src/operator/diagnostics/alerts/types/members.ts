@@ -21,7 +21,7 @@ import {
   unreadyPool,
 } from '../cases.ts'
 import { checkFailureText, checkTheHost } from './checks.ts'
-import { ago, nameAndTraffic, trafficState, typesOf } from './parts.ts'
+import { ago, forceLeaveHint, nameAndTraffic, trafficState, typesOf } from './parts.ts'
 
 const SILENT_AGENT: Title = {
   prefix: ['The agent of', 'The agents of'],
@@ -45,7 +45,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
   balancer: {
     level: 'ok',
     sentence: ({ name }) =>
-      say`${name} is alive and is a balancer; for details, run muster doctor on that node`,
+      say`${name} is alive and is a balancer; for details, run \`muster doctor\` on that node`,
   },
   left: {
     level: 'intended',
@@ -59,7 +59,7 @@ const OF_MEMBERS = typesOf<MemberCase>('member')({
       const checks = ifKnown`, and HAProxy's checks fail: ${checkFailureText(about)}`
       const isSilent = about.server?.why === 'failed-silent'
       const probes = isSilent ? say`, and the server does not answer ${about.facts.node}` : ''
-      return say`${theMember(about)} failed${sinceStatus(about)}, its agent or host does not respond${checks}${probes}`
+      return say`${theMember(about)} failed${sinceStatus(about)}, its agent or host does not respond${checks}${probes}. ${forceLeaveHint(about.member.name)}`
     },
     title: NO_ANSWER,
     cause: ({ name, server }) =>

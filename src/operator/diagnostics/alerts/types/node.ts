@@ -17,7 +17,7 @@ import { addressSummary } from '../../../../balancer/vip/sentences.ts'
 import { type Case, leftBalancers, lostMembers, type Named, withoutBackup } from '../cases.ts'
 import type { BalancerFacts, ReportedAlert } from '../facts.ts'
 import { toSentence } from '../to-sentence.ts'
-import { detectionSentence, nameAndTraffic, typesOf } from './parts.ts'
+import { forceLeaveHint, detectionSentence, nameAndTraffic, typesOf } from './parts.ts'
 import { poolSummary } from './pools.ts'
 
 const HEARS_NOBODY: Title = {
@@ -62,11 +62,10 @@ const OF_RING = typesOf<Named>('member')({
     advice: ({ name }) => [say`Check cluster.join in muster.yaml on ${name}.`],
   },
   'failed-members': {
-    // A balancer has an error for each of these members.
-    level: ({ facts }) => (facts.balancer === undefined ? 'error' : 'warning'),
+    level: 'error',
     sentence: about => {
       const failed = lostMembers(about)
-      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: ${shell`muster why ${failed[0]}`}. If it does not come back: ${shell`muster force-leave ${failed[0]}`}`
+      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: ${shell`muster why ${failed[0]}`}. ${forceLeaveHint(failed[0])}`
     },
   },
 })

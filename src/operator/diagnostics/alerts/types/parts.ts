@@ -23,6 +23,11 @@ export function whyCommand({ name, facts }: Named): string {
   return shell`muster why ${titleOf(facts, name)}`
 }
 
+/** Says how to remove a failed member. */
+export function forceLeaveHint(member: string | undefined): string {
+  return say`If it does not come back: ${shell`muster force-leave ${member}`}`
+}
+
 /** Says what outlier detection does now. */
 export function detectionSentence(detection: Detection, facts: Facts): string {
   return toSentence({ ...detection, pool: titleOf(facts, detection.pool) })

@@ -19,7 +19,7 @@ import {
 } from '../../../../replicas/autoscaler/index.ts'
 import type { Case, ReplicasCase } from '../cases.ts'
 import { hostsWith, isSetByHand, sharedBy, stuckHosts } from '../replicas.ts'
-import { typesOf } from './parts.ts'
+import { forceLeaveHint, typesOf } from './parts.ts'
 
 export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   replicas: {
@@ -78,7 +78,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'missed-deploy': {
     level: 'error',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? `${DEPLOY_AGAIN} Run: muster deploy` : shell`Put the new version there, then run there: muster restart ${about.name}`}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? `${DEPLOY_AGAIN} Run: muster deploy` : shell`Put the new version there, then run: muster restart ${about.name} --on ${outdatedHosts(about)[0]}`}`,
     title: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
     advice: about =>
@@ -157,7 +157,7 @@ export const REPLICA_HOST_ALERTS = typesOf<Case>('member')({
   'host-lost': {
     level: 'error',
     sentence: about =>
-      say`${about.name} failed${ifKnown` ${age(about.member?.statusAgeMs)} ago`}, its agent or host does not respond; ${replacement(about)}`,
+      say`${about.name} failed${ifKnown` ${age(about.member?.statusAgeMs)} ago`}, its agent or host does not respond; ${replacement(about)}. ${forceLeaveHint(about.name)}`,
     title: about => (isReplaced(about) ? is('lost, and replaced') : NO_ANSWER),
     cause: about => say`The agent of ${about.name} is not heard; ${replacement(about)}`,
     advice: ({ name }) => [

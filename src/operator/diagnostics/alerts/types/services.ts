@@ -140,9 +140,12 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       say`${theService(about)} is being drained and stopped${ifKnown` (${about.service.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
   },
   stopped: {
-    // Before a reboot, a worker has stopped while the servers still drain.
-    level: ({ service }) =>
-      service.reason === SERVICE_REASONS['asked-to-stop'] ? 'intended' : 'error',
+    level: about => {
+      const { reason } = about.service
+      const isNew = reason === undefined && isWithinStartTime(about)
+      // Before a reboot, a worker has stopped while the servers still drain.
+      return isNew || reason === SERVICE_REASONS['asked-to-stop'] ? 'intended' : 'error'
+    },
     sentence: about =>
       say`${theService(about)} has been stopped for ${age(about.service.stateAgeMs)}${ifKnown`: ${about.service.reason}`}`,
     title: is('stopped'),
