@@ -41,3 +41,13 @@ test('a host refuses a deploy whose number no later deploy could exceed', async 
   await expect(offer).rejects.toThrow(RefusedError)
   expect(application.saved.offers).toEqual([])
 })
+
+test('a host that is about to complete a deploy has not missed it', async () => {
+  let inRing: typeof OLD | undefined
+  const { application, next } = booted({ completeInRing: () => inRing })
+  await application.offer(next)
+  inRing = next
+  expect(application.report().isOutdated).toBe(false)
+  inRing = { ...next, number: 3 }
+  expect(application.report().isOutdated).toBe(true)
+})

@@ -104,7 +104,9 @@ export class Application {
       node: this.#trial.node,
     }
     const inRing = this.#deps.completeInRing()
-    const isOutdated = this.#isOutdated()
+    // The ring hears of a completion a moment before this host has saved it.
+    const isCompleting = inRing && this.#offerOf(inRing) && this.#problem === undefined
+    const isOutdated = this.#isOutdated() && !isCompleting
     return { name: this.name, complete, offers, trial, inRing, isOutdated, problem: this.#problem }
   }
 
