@@ -4,6 +4,7 @@ import { memberOf } from '../balancer/pool/index.ts'
 import type { GossipBackend } from '../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Applications } from '../replicas/applications/index.ts'
+import { EMPTY_RELEASE } from '../replicas/applications/schema.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import { haproxyProcessOf } from './balancer/haproxy-process.ts'
 import { readOpenRequests } from './balancer/open-requests.ts'
@@ -46,7 +47,9 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
       : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
   const addresses = sources.addresses()
   const sinks = sources.sinks()
-  const applications = deps.applications.reports().filter(({ complete, trial }) => complete[0] ?? trial)
+  const applications = deps.applications
+    .reports()
+    .filter(({ complete: [inForce], trial }) => trial ?? (inForce && inForce.release !== EMPTY_RELEASE))
   return {
     node,
     pid,

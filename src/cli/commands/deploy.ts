@@ -233,7 +233,7 @@ async function finish(
       ? `${site.name} is removed. Its data and its volumes are still on the hosts`
       : `${site.name} runs ${release}`,
     incomplete: `${site.name} runs ${release}, but not on all hosts. To see them: muster status`,
-    failed: `${site.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}. To see more: muster logs --since 10m`,
+    failed: `${site.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}`,
     unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status`,
   }
   if (outcome !== 'unchanged' && outcome !== 'unknown')

@@ -145,6 +145,7 @@ async function runJob(
   }
   signal.throwIfAborted()
   let report: DeployReport
+  let failedService: string | undefined
   try {
     const begun = await connection.stage(site.name, 'begin', request)
     if (begun.id !== id) {
@@ -168,8 +169,13 @@ async function runJob(
     }
     if (signal.aborted) interrupt()
     signal.addEventListener('abort', interrupt)
-    const onReport = (next: DeployReport) =>
-      next.events.forEach(event => printEvent(event, next, labelOf, work))
+    const onReport = (next: DeployReport) => {
+      for (const event of next.events) {
+        printEvent(event, next, labelOf, work)
+        if (event.code === 'host-ended' && event.host.state === 'failed')
+          failedService ??= event.host.service
+      }
+    }
     report = await connection
       .stage(site.name, 'follow', begun, { onReport })
       .finally(() => signal.removeEventListener('abort', interrupt))
@@ -189,7 +195,9 @@ async function runJob(
     report.end === 'agent-stopped'
       ? 'the agent that ran it has stopped'
       : `stopped by ${report.stoppedBy ?? 'you'}`
-  terminal.say(`the deploy has failed: ${report.error?.message ?? stop}`)
+  const hint =
+    failedService && shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m`
+  terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
   if (report.release !== undefined)
     terminal.say(
       `the migration (release) ${report.release === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,

@@ -21,7 +21,7 @@ import {
 } from '../../config/site.ts'
 import { mkdtempSync } from 'node:fs'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
-import { type Release, userOf } from '../../replicas/applications/schema.ts'
+import { EMPTY_RELEASE, type Release, userOf } from '../../replicas/applications/schema.ts'
 import { UsageError } from '../output/usage-error.ts'
 import {
   type Agent,
@@ -267,7 +267,7 @@ export class SiteHosts {
   /** Returns a release without services and pools. */
   emptyTarget(): Target {
     const release = { databases: [], settings: { services: {} } }
-    return { id: '0'.repeat(12), commit: undefined, releaseOf: () => release }
+    return { id: EMPTY_RELEASE, commit: undefined, releaseOf: () => release }
   }
 
   /**

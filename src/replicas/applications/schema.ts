@@ -81,3 +81,6 @@ export function workersFileOf(runDir: string, application: string): string {
 export function userOf(application: string): string {
   return `muster-${application}`
 }
+
+/** The id of the release without services, which `muster deploy --remove` puts in force. */
+export const EMPTY_RELEASE = '0'.repeat(12)

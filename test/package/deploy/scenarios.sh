@@ -98,7 +98,7 @@ a second line"
   under_load 'a changed secret' 0 5
   SECRET=first-secret
   muster deploy --back --dry-run 2>&1 | grep 'earlier values: SECRET$' || fail 'the old secret would come back SILENTLY'
-  muster status 2>&1 | grep 'write "muster site"' || fail 'the laptop is NOT told how to ask the hosts'
+  muster status 2>&1 | grep 'hosts: muster site status' || fail 'the laptop is NOT told how to ask the hosts'
   muster site why nobody 2>&1 | grep 'muster site members' || fail 'a hint does NOT work on the laptop'
   under_load '--back' 0 5 --back
   sed -i 's/^  hosts: .*/  hosts: [lb-1, web-1, web-2]/' muster.yaml
