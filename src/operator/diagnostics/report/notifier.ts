@@ -304,6 +304,7 @@ function wordsOf(
           summary.status !== 'ok' && summary.detail,
         ]
       : [listed(withoutQuoted(begun.map(({ sentence }) => sentence)))]
+  const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join(' ')
   const detail = joined(...details, line !== over && over)
   // The sentence of an alert says all that its title says.
   const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
@@ -312,14 +313,10 @@ function wordsOf(
     text:
       first === undefined || hasOtherTitle
         ? joined(line, detail)
-        : joined(...details, summary.impact, over),
+        : [over, ...details, summary.impact].filter(Boolean).join('\n'),
     summary: line,
     detail,
     firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),
     resolved: ended,
   }
-}
-
-function joined(...parts: readonly (string | false)[]): string {
-  return parts.filter(Boolean).join(' ')
 }
