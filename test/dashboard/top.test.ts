@@ -43,7 +43,7 @@ test('muster top follows the size of the terminal, outlives the agent, and q res
   const web = tier.backend('web-2', 2)
   await untilReady(lb, ['web-2'])
   expect(await tier.ask(lb, 'top')).toMatch(/^[^\p{C}]+\n.*1 of 1 server in traffic\n +● web-2/su)
-  await expect(tier.ask(web, 'top')).rejects.toThrow(/ring key.*On lb, run muster top/)
+  await expect(tier.ask(web, 'top')).rejects.toThrow(/ring key.*On lb, run `muster top`/)
 
   const top = openTop(tier, lb)
   await top.until(screen => screen.includes('● web-2') && screen.includes(`${ESC}[30H`))

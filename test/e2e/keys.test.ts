@@ -121,7 +121,7 @@ test('a key of another host is worthless, and a server says which hosts have the
   expect(await statusOf(`${otherHost}/v1/status`, { key })).toBe(200)
   expect(await statusOf(`${page}/v1/status`, { key })).toBe(401)
   const { problems } = await apiRequest(web.socket, 'POST /v1/keys', { role: 'viewer', user: 'anna' })
-  expect(problems).toEqual([expect.stringContaining('Run muster dashboard on: lb')])
+  expect(problems).toEqual([expect.stringContaining('Run `muster dashboard` on: lb')])
 })
 
 test('each role may do only its own things, and no key reaches configuration, certificates or keys', async () => {

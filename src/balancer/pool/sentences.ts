@@ -14,7 +14,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'ejected-flapping': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
   ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
   outdated:
-    'its host has missed a deploy; to admit it again, run muster deploy, or for a service that was set up by hand, `muster restart` there',
+    'its host has missed a deploy; to admit it again, repeat that deploy. For a service that was set up by hand, run `muster restart` there',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
     say`the template has it disabled (${place}); to use it, remove \`disabled\` there, then run muster apply`,
@@ -29,7 +29,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'failed-unproven': 'its member failed before the first good probe',
   'failed-draining': 'its member failed while the server was drained',
   'failed-down': ({ member }) =>
-    say`its member failed and its checks failed; it stays out until its agent is back, because another program may have its address. To use it without its agent: ${shell`muster drain --undo ${member}`}`,
+    say`its member failed and its checks failed; it stays out until its agent is back, because another program may have its address. If only its agent is down: ${shell`muster drain --undo ${member}`}`,
   'container-gone': 'its container has ended, and something else has its address',
   left: ({ requests, lateMs }) =>
     say`its member left${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,

@@ -27,6 +27,7 @@ export {
   applicationOf,
   deployNumberIn,
   isBalancer,
+  isOnTrial,
   isContainerAgent,
   mayHaveServers,
   poolsIn,

@@ -144,6 +144,11 @@ export function completeNumberIn(tags: Tags, application: string): number | unde
   return deployNumbersIn(tags, application)[0]
 }
 
+/** True while a host tries a new release of an application. */
+export function isOnTrial(tags: Tags, application: string | undefined): boolean {
+  return application !== undefined && deployNumbersIn(tags, application).length > 1
+}
+
 function deployNumbersIn(tags: Tags, application: string): number[] {
   const text = tags[DEPLOY_PREFIX + application] ?? ''
   return /^\d{1,15}(,\d{1,15})?$/.test(text) ? text.split(',').map(Number) : []

@@ -13,7 +13,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     level: 'error',
     title: has('missed a deploy'),
     sentence: ({ node, application, release }) =>
-      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. In the application's repository, run: muster deploy`,
+      say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. ${deployAgain(application)}`,
   },
   'release-not-applied': {
     topic: 'host',
@@ -22,4 +22,12 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
     sentence: ({ application, problem }) =>
       say`this host cannot switch ${application} to the release that should run, so its services stay as they are. It tries again each second. The reason: ${problem}`,
   },
+}
+
+/**
+ * Says how a host gets the deploy that it has missed. It has no command to copy: a host does not know
+ * whether that needs `-f staging.yaml`, and the command without it would deploy to production.
+ */
+export function deployAgain(application: string | undefined): string {
+  return say`Repeat the last deploy of ${application}, without --skip`
 }

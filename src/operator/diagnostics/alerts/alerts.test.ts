@@ -323,8 +323,8 @@ const SITUATIONS: readonly Situation[] = [
   [
     'stopped',
     'intended',
-    service({ state: 'stopped', reason: 'asked to stop' }),
-    ['service app', '1 m', 'asked to stop'],
+    service({ state: 'stopped', reason: 'killed by SIGTERM', stateAgeMs: 2_000 }),
+    ['service app', '2 s', 'killed by SIGTERM'],
   ],
   [
     'restarted',

@@ -4,7 +4,13 @@
  */
 import { memoize, groupBy } from '../../../base/tools/index.ts'
 import type { AddressReport, HistoryRecord } from '../../../cluster/api/index.ts'
-import { isBalancer, poolsIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
+import {
+  applicationOf,
+  isBalancer,
+  isOnTrial,
+  poolsIn,
+  unreadyPoolsIn,
+} from '../../../cluster/tags/index.ts'
 import { type Detection, isListed, memberOf, toNamedServer } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Replicas } from '../../../replicas/autoscaler/index.ts'
@@ -184,11 +190,20 @@ export function silentPool({ facts, server }: Case) {
   return silent?.find(({ pool }) => pool === server.pool)
 }
 
-/** Finds a pool that an alive member announces, but no balancer has. */
-export function unknownPool({ facts: { pools }, member }: Case): string | undefined {
+/**
+ * Finds a pool that an alive member announces, but no balancer has. A deploy adds and removes pools, so
+ * the pools of its application do not count meanwhile.
+ */
+export function unknownPool({ facts: { pools, services }, member, service }: Case): string | undefined {
   if (member?.status !== 'alive' || pools.length === 0) return undefined
-  const endpoints = member.endpoints.filter(({ isLabeled }) => !isLabeled) // containers have alerts of their own
-  return endpoints.find(({ pool }) => !pools.some(({ name }) => name === pool))?.pool
+  const isOfOtherService = (pool: string) =>
+    service?.pool !== pool &&
+    services.some(other => other.node === service?.node && other.pool === pool)
+  return member.endpoints
+    .filter(({ isLabeled, state }) => !isLabeled && state !== 'draining') // containers have alerts of their own
+    .map(({ pool }) => pool)
+    .filter(pool => !pools.some(({ name }) => name === pool))
+    .find(pool => !isOfOtherService(pool) && !isOnTrial(member.tags, applicationOf(pool)))
 }
 
 /**

@@ -272,3 +272,17 @@ test('a worker that is about to start for the first time is no error', () => {
   }
   expect([levelAfter(100), levelAfter(60_000)]).toEqual(['intended', 'error'])
 })
+
+test('an unknown pool is blamed on its own service, and on nobody while its application is removed', () => {
+  const endpoints = [{ pool: 'blog_web', port: 3001, weight: undefined, state: 'ready' }] as const
+  const services = [
+    { ...SERVICE, node: 'b', name: 'shop_jobs', pool: undefined },
+    { ...SERVICE, node: 'b', name: 'blog_web', pool: 'blog_web' },
+  ]
+  const blamed = (deploys: string) => {
+    const members = [{ ...MEMBER, name: 'b', tags: { 'deploy.blog': deploys }, endpoints }]
+    const alerts = doctorOn({ facts: { members, services } })
+    return alerts.filter(({ code }) => code === 'unknown-pool').map(({ subject }) => subject)
+  }
+  expect([blamed('7'), blamed('7,8')]).toEqual([['b'], []])
+})

@@ -25,7 +25,7 @@ export function whyCommand({ name, facts }: Named): string {
 
 /** Says how to remove a failed member. */
 export function forceLeaveHint(member: string | undefined): string {
-  return say`If it does not come back: ${shell`muster force-leave ${member}`}`
+  return say`Check that host. If it does not come back: ${shell`muster force-leave ${member}`}`
 }
 
 /** Says what outlier detection does now. */

@@ -17,6 +17,7 @@ import {
   type Replicas,
   replicasSentence,
 } from '../../../../replicas/autoscaler/index.ts'
+import { deployAgain } from '../../../../replicas/applications/sentences.ts'
 import type { Case, ReplicasCase } from '../cases.ts'
 import { hostsWith, isSetByHand, sharedBy, stuckHosts } from '../replicas.ts'
 import { forceLeaveHint, typesOf } from './parts.ts'
@@ -78,12 +79,12 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'missed-deploy': {
     level: 'error',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? `${DEPLOY_AGAIN} Run: muster deploy` : shell`Put the new version there, then run: muster restart ${about.name} --on ${outdatedHosts(about)[0]}`}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? deployAgain(applicationOf(about.name)) : shell`Put the new version there, then run: muster restart ${about.name} --on ${outdatedHosts(about)[0]}`}`,
     title: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
     advice: about =>
       applicationOf(about.name)
-        ? [DEPLOY_AGAIN, 'muster deploy']
+        ? [`${deployAgain(applicationOf(about.name))}.`]
         : [
             'Put the new version on that host, then admit it again.',
             shell`muster restart ${about.name} --on ${outdatedHosts(about)[0]}`,
@@ -169,8 +170,6 @@ export const REPLICA_HOST_ALERTS = typesOf<Case>('member')({
 
 const GROUPS_MAX = 4
 
-const DEPLOY_AGAIN = "Deploy again from the application's repository."
-
 const UNSCHEDULABLE_NOTES: Readonly<Record<UnschedulableReason, string>> = {
   full: 'at its limit',
   'no-memory': 'no memory for more',
@@ -248,7 +247,10 @@ function replacement(about: Case): string {
   const states = sharedBy(about).map(
     ({ name, serving, desired }) => say`${name} has ${serving} of ${count(desired, 'replica')}`,
   )
-  const unscaled = poolsWithoutScale(about).map(pool => say`pool ${pool} gets no replacement`)
+  const unscaled = poolsWithoutScale(about).map(pool => {
+    const ready = about.facts.pools.find(({ name }) => name === pool)?.ready
+    return say`pool ${pool} ${ifKnown`has ${count(ready, 'server')} left, with no replacement` || 'gets no replacement'}`
+  })
   return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${[...states, ...unscaled]}`
 }
 

@@ -1,5 +1,4 @@
 /** Diagnoses of a service and its process. */
-import { SERVICE_REASONS } from '../../../../host/supervisor/sentences.ts'
 import {
   type Advice,
   age,
@@ -140,12 +139,8 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       say`${theService(about)} is being drained and stopped${ifKnown` (${about.service.reason})`}${ifKnown`, ${count(about.server?.traffic?.sessions, 'session')} left`}`,
   },
   stopped: {
-    level: about => {
-      const { reason } = about.service
-      const isNew = reason === undefined && isWithinStartTime(about)
-      // Before a reboot, a worker has stopped while the servers still drain.
-      return isNew || reason === SERVICE_REASONS['asked-to-stop'] ? 'intended' : 'error'
-    },
+    // A service has this state before its start, and before a reboot while the host's servers still drain.
+    level: about => (isWithinStartTime(about) || isHostDraining(about) ? 'intended' : 'error'),
     sentence: about =>
       say`${theService(about)} has been stopped for ${age(about.service.stateAgeMs)}${ifKnown`: ${about.service.reason}`}`,
     title: is('stopped'),
@@ -164,6 +159,11 @@ export const ENVIRONMENT_ALERTS = typesOf<Named & EnvironmentDifference>('servic
 /** Returns for example `web-2 is not in pool web: its service app`. */
 function theService(about: ServiceCase): string {
   return say`${nameAndTraffic(about)}: ${serviceName(about)}`
+}
+
+function isHostDraining({ member }: ServiceCase): boolean {
+  if (member === undefined) return false
+  return member.status === 'leaving' || member.endpoints.some(({ state }) => state === 'draining')
 }
 
 function serviceName({ name, service }: ServiceCase): string {
