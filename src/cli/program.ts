@@ -3,11 +3,10 @@
  * is loaded only when that command is named. `demo` and `prove` have their files in `lab/`.
  */
 import { Command, type Option } from 'commander'
-import { VERSION } from '../base/tools/index.ts'
+import { VERSION, withSiteHints } from '../base/tools/index.ts'
 import { checkCommand, commandNameIn } from './options/arguments.ts'
 import { type CommandSpec, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
-import { withSiteHints } from './output/site-hints.ts'
 
 interface ListedCommand {
   /** Name and arguments, for example `event <name> [payload]`. */

@@ -61,7 +61,7 @@ export function withSecrets(
     if (site.isInherited(path))
       report(
         path,
-        `${site.name} inherits no secret. Set it in the file of -f, to its own value or to the same one`,
+        `${site.name} inherits no secret. Set it in the file that you give with -f, to its own value or to the same one`,
       )
   }
   const secrets: string[] = []

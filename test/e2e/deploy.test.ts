@@ -172,7 +172,7 @@ asRoot(
     await eventually(
       () => apiRequest(site.agent(1).socket, 'GET /v1/summary'),
       ({ summary }) =>
-        summary?.status === 'degraded' && summary.title === 'host-2 has missed a deploy.',
+        summary?.status === 'degraded' && summary.title === 'host-2 has missed a deploy of shop.',
     )
     // A restart changes no number of an application, so it does not admit the old release.
     const restart = ['restart', 'shop_web', '--everywhere', '--no-release', '--watch-for', '0']

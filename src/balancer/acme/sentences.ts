@@ -140,7 +140,7 @@ export const CERTIFICATE_ALERTS: AlertTypes<CertificateAlert> = {
   'certificate-valid': { ...CERTIFICATE, level: 'ok' },
   'certificate-missing': {
     ...CERTIFICATE,
-    level: ({ isNew }) => (isNew === true ? 'notice' : 'error'),
+    level: ({ isNew, also }) => (isNew === true && also === undefined ? 'notice' : 'error'),
     impact: 'no-certificate',
   },
   'certificate-not-renewed': CERTIFICATE,

@@ -1,12 +1,16 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import { formatAddress } from '../../base/tools/index.ts'
+import {
+  formatAddress,
+  type SiteOptions,
+  siteVariables,
+  withSiteHints,
+} from '../../base/tools/index.ts'
 import type { NewKey } from '../../cluster/api/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { findHost, type Site } from '../../config/site.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { interruptSignal, print, printMessage } from '../output/output.ts'
-import { type SiteOptions, siteVariables, withSiteHints } from '../output/site-hints.ts'
 import { printable } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { FILE_OPTION, loadSite, Session } from '../site/session.ts'

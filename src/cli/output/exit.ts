@@ -1,7 +1,6 @@
 import { constants } from 'node:os'
 import type { Agent } from '../../agent/index.ts'
-import { hideSecrets, messageOf } from '../../base/tools/index.ts'
-import { withSiteHints } from './site-hints.ts'
+import { hideSecrets, messageOf, withSiteHints } from '../../base/tools/index.ts'
 import { printableLines } from './table.ts'
 
 export const EXIT = {

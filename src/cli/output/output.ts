@@ -1,5 +1,5 @@
+import { withSiteHints } from '../../base/tools/index.ts'
 import { EXIT } from './exit.ts'
-import { withSiteHints } from './site-hints.ts'
 import { UsageError } from './usage-error.ts'
 
 export interface OutputOptions {

@@ -7,10 +7,9 @@ import {
   type ReportPool,
   type ReportServer,
 } from '../../cluster/api/index.ts'
-import { formatAge, formatCount } from '../../base/tools/index.ts'
+import { formatAge, formatCount, withSiteHints } from '../../base/tools/index.ts'
 import { failureLines, failuresTitle } from './failures-text.ts'
 import { localIso } from './local-time.ts'
-import { withSiteHints } from './site-hints.ts'
 import { formatTable, printable } from './table.ts'
 
 /** The size of the terminal, in characters. */

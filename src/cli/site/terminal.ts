@@ -2,7 +2,7 @@
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { type SiteOptions, withSiteHints } from '../output/site-hints.ts'
+import { type SiteOptions, withSiteHints } from '../../base/tools/index.ts'
 import { printableLines } from '../output/table.ts'
 
 /** A shorter secret could be any word of the output. */

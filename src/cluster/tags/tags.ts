@@ -145,8 +145,8 @@ export function completeNumberIn(tags: Tags, application: string): number | unde
 }
 
 /** True while a host tries a new release of an application. */
-export function isOnTrial(tags: Tags, application: string | undefined): boolean {
-  return application !== undefined && deployNumbersIn(tags, application).length > 1
+export function isOnTrial(tags: Tags, application: string): boolean {
+  return deployNumbersIn(tags, application).length > 1
 }
 
 function deployNumbersIn(tags: Tags, application: string): number[] {

@@ -11,7 +11,7 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-outdated': {
     topic: 'host',
     level: 'error',
-    title: has('missed a deploy'),
+    title: ({ application }) => has(say`missed a deploy of ${application}`),
     sentence: ({ node, application, release }) =>
       say`${node} has missed a deploy of ${application}, and still has release ${release}. Its servers get requests only if no other can, and its workers wait. ${deployAgain(application)}`,
   },
@@ -28,6 +28,6 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
  * Says how a host gets the deploy that it has missed. It has no command to copy: a host does not know
  * whether that needs `-f staging.yaml`, and the command without it would deploy to production.
  */
-export function deployAgain(application: string | undefined): string {
+export function deployAgain(application: string): string {
   return say`Repeat the last deploy of ${application}, without --skip`
 }

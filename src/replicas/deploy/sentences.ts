@@ -72,7 +72,8 @@ export type Rollout =
 export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-waits': 'waiting until the old instance may stop',
   'rollout-no-image': ({ problem }) => say`the old instance keeps running: ${problem}`,
-  'rollout-no-replica': 'no replica runs on this host now; the next one starts with the new version',
+  'rollout-no-replica':
+    'no replica runs on this host now, which is no fault; the next one here starts with the new version',
   'rollout-placing': 'waiting until the hosts have started the missing replicas',
   'rollout-outdated': ({ service }) =>
     say`in force, but this host has missed a deploy. When it has the new version, run: ${shell`muster restart ${service}`}`,

@@ -12,6 +12,7 @@ import {
   type ProvenImpact,
   type Title,
 } from '../../../base/tools/index.ts'
+import { applicationOf, deployNumberIn } from '../../../cluster/tags/index.ts'
 import { type Case, hostOf, isWithinStartTime, type Named, poolsOf, titleOf } from './cases.ts'
 import type { Facts, RaisedAlert, ReportedAlert } from './facts.ts'
 import { isStartingContainer } from './types/containers.ts'
@@ -56,9 +57,12 @@ export function makeCaseAlert<C extends FoundCode>(code: C, fields: FieldsOf<C>,
   const alert = makeAlert(code, fields, poolsOf(about))
   if (alert.type.topic === 'host') return { about, ...alert }
   const host = hostOf(about)
-  const name =
-    about.labeled === undefined && host !== undefined ? `${alert.name} on ${host}` : alert.name
-  return { about, ...alert, name, id: `${alert.subject}${ifKnown` on ${host}`}` }
+  return {
+    about,
+    ...alert,
+    name: displayNameOf(alert, about),
+    id: `${alert.subject}${ifKnown` on ${host}`}`,
+  }
 }
 
 /** Makes a full `Alert` from the code and fields that another module of this agent has raised. */
@@ -144,6 +148,20 @@ function alertOf(code: Code, fields: unknown, facts: Facts, pools: readonly stri
     name,
     pools,
   }
+}
+
+/**
+ * Returns the name for the title of an alert about a case. A server has the name of its host. For an
+ * application, the name also has the pool, because "lb-1 crashed" would blame a host with many services.
+ */
+function displayNameOf({ name, type }: Alert, about: Case): string {
+  if (about.labeled !== undefined) return name
+  const host = hostOf(about)
+  if (host !== undefined) return `${name} on ${host}`
+  const pool = about.server?.pool ?? about.service?.pool
+  if (pool === undefined || type.topic === 'member' || about.facts.isAboutService) return name
+  const isDeployed = deployNumberIn(about.member?.tags ?? {}, applicationOf(pool)) !== undefined
+  return isDeployed ? `${pool} on ${name}` : name
 }
 
 /** For an empty pool, returns the alert of its worst server, because that is the cause. */

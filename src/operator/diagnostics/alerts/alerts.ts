@@ -137,7 +137,7 @@ function doHostsReportMissedDeploy(
 ): boolean {
   const reports = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
   return (
-    applicationOf(replicas.name) !== undefined &&
+    applicationOf(replicas.name) !== '' &&
     replicas.hosts.every(
       host => !host.isOutdated || reports.some(({ subject }) => subject === host.name),
     )

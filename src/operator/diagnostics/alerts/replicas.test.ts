@@ -20,6 +20,7 @@ import type { Demand } from '../../../replicas/autoscaler/index.ts'
 import { replicasIn } from '../../../replicas/autoscaler/replicas.ts'
 import { causeOf, codeOf, nextStepOf, sentenceOf } from './alert.ts'
 import { alertsOf, sleepingPools } from './alerts.ts'
+import { titleText } from './groups.ts'
 
 const LOCAL = emptyLocalReplicas({ min: 3, max: 12, pool: 'web', desired: 5, capacity: 1 })
 const DEMAND: Demand = {
@@ -285,4 +286,11 @@ test('an unknown pool is blamed on its own service, and on nobody while its appl
     return alerts.filter(({ code }) => code === 'unknown-pool').map(({ subject }) => subject)
   }
   expect([blamed('7'), blamed('7,8')]).toEqual([['b'], []])
+})
+
+test('the title of a crash names the application, and not only its host', () => {
+  const members = [{ ...MEMBER, name: 'b', tags: { 'deploy.blog': '0,8' }, endpoints: [] }]
+  const services = [{ ...SERVICE, node: 'b', name: 'blog_web', pool: 'blog_web', state: 'backoff' }]
+  const crashes = doctorOn({ facts: { members, services } }).filter(({ code }) => code === 'crashed')
+  expect(crashes.map(alert => titleText([alert], 'past'))).toEqual(['blog_web on b crashed'])
 })

@@ -58,6 +58,7 @@ function ring() {
       eventLog: { append: () => undefined } as never,
       file,
       command: () => command,
+      isSite: () => true,
     })
     await notifier.load()
     return notifier
@@ -225,16 +226,16 @@ test('requests of a quiet site that fail far apart add up, and the end waits for
   expect(messages()).toEqual(['lb-1 outage +web', 'lb-1 ok -web'])
 })
 
-test('a chat message says each thing once', async () => {
+test('a chat message says each thing once, and its hints work in the folder of the site', async () => {
   const { start, stay, path } = ring()
   const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2'] })
+  await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2. See: muster why web'] })
   await stay(all, 14, { alerts: ['disk'], status: 'outage' })
   const texts = readFileSync(path, 'utf8')
     .trim()
     .split('\n')
     .map(line => JSON.parse(line).text)
-  expect(texts[0]).toBe('lb-1: pool web is empty: web-2.')
+  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster site why web.')
   // The summary of an outage can be about an earlier alert, so it is no repetition.
   expect(texts[1]).toMatch(/^lb-1: A title\. disk\. Resolved: web-2 crashed\./)
 })

@@ -17,6 +17,7 @@ import {
   say,
   type StateFile,
   withoutQuoted,
+  withSiteHints,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
@@ -52,6 +53,8 @@ interface NotifierDeps {
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is in force. */
   readonly command: () => string | undefined
+  /** True if `muster deploy` has put an application here. Then the readers of a chat use `muster site`. */
+  readonly isSite: () => boolean
 }
 
 /**
@@ -240,7 +243,11 @@ export class Notifier {
       NOTIFY_SUMMARY: message.summary,
       NOTIFY_DETAIL: message.detail,
     }
-    const json = { text: `${node}: ${text}`, node, ...message }
+    const json = {
+      text: `${node}: ${this.#deps.isSite() ? withSiteHints(text, {}) : text}`,
+      node,
+      ...message,
+    }
     const startedMs = clock.nowMs()
     this.#isRunning = true
     const problem = await runHook(
@@ -313,7 +320,7 @@ function wordsOf(
     text:
       first === undefined || hasOtherTitle
         ? joined(line, detail)
-        : [over, ...details, summary.impact].filter(Boolean).join('\n'),
+        : [...details, summary.impact, over].filter(Boolean).join('\n'),
     summary: line,
     detail,
     firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),

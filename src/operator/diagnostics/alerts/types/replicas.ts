@@ -249,7 +249,7 @@ function replacement(about: Case): string {
   )
   const unscaled = poolsWithoutScale(about).map(pool => {
     const ready = about.facts.pools.find(({ name }) => name === pool)?.ready
-    return say`pool ${pool} ${ifKnown`has ${count(ready, 'server')} left, with no replacement` || 'gets no replacement'}`
+    return say`pool ${pool} ${ifKnown`has ${count(ready, 'server')} left` || 'gets no replacement'}`
   })
   return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${[...states, ...unscaled]}`
 }

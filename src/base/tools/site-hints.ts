@@ -2,7 +2,7 @@
  * Hints are written for a host, such as `muster why web-2`. In the folder of a site, a person must type
  * `muster site why web-2`, with the same `-f`: without it, a hint about staging would act on production.
  */
-import { shell } from '../../base/tools/index.ts'
+import { shell } from './format.ts'
 
 /** The options with which a person has chosen a site, and one of its hosts. */
 export interface SiteOptions {
