@@ -342,7 +342,8 @@ test(
 async function checkRenewals(isLong: boolean): Promise<void> {
   const runMs = isLong ? 600_000 : 0 // at least one renewal
   await using tier = await Tier.open()
-  await using authority = await TestAuthority.start(tier, { lifetimeS: isLong ? 60 : 30 })
+  // A renewal has a third of the lifetime. It may wait 20 s for a slow balancer, and 30 s for the next pass.
+  await using authority = await TestAuthority.start(tier, { lifetimeS: isLong ? 180 : 30 })
   await authority.point(NAME, [1, 2])
   const root = await authority.root()
   const balancers = [1, 2].map(host => startBalancer(tier, authority, host))
