@@ -50,7 +50,7 @@ export class Terminal {
 
   /** Prints lines that stay. @param label the host that they are about */
   say(text: string, label?: string): void {
-    const lines = this.#log(withSiteHints(text, this.#site), label)
+    const lines = this.#log(withSiteHints(this.safe(text), this.#site), label)
     this.#showProgress('')
     process.stderr.write(`${lines}\n`)
   }
