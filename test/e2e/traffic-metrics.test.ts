@@ -121,7 +121,7 @@ test('the metrics are those of both balancers, lose nothing in a reload, and nam
   await tier.signal('lb-2', 'CONT')
 })
 
-test('the history outlives a killed agent, and old counters raise no alert', {
+test('the history outlives a killed agent, and the new agent does not count old requests again', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
@@ -140,7 +140,11 @@ test('the history outlives a killed agent, and old counters raise no alert', {
   const lb = tier.startAgain('lb', 1)
   await untilReady(lb, ['web-1'])
 
-  expect((await lb.status()).alerts?.map(({ code }) => code)).toEqual([])
+  // The new agent reports the failures of the last 10 s, but no longer than that.
+  await eventually(
+    () => lb.status(),
+    ({ alerts }) => alerts?.length === 0,
+  )
   for (const range of ['1h', '7d'] as const)
     expect((await apiRequest(lb.socket, 'GET /v1/failures', { range })).requests).toMatchObject([
       { path: '/orders', count: 5 },
