@@ -39,16 +39,20 @@ const SUITES = {
     [{ name: 'test', projects: ['modules', 'e2e', 'dashboard'], options: ['--tagsFilter', '!long'] }],
   ],
   slow: [
-    // Both mostly wait. All other steps need the processors, or count on a quiet machine.
+    // Both mostly wait.
     [
       { name: 'dashboard', projects: ['dashboard'], options: [...LONG, ONE_BY_ONE] },
       { name: 'https', file: 'test/e2e/https.test.ts', options: [...LONG, '--sequence.concurrent'] },
     ],
     [{ name: 'containers', file: 'test/e2e/containers.test.ts', options: LONG }],
-    [{ name: 'long', projects: ['modules', 'e2e'], options: LONG }],
     [{ name: 'upgrade', script: 'test/slow/upgrade.sh', file: 'test/slow/previous-version.test.ts' }],
     [{ name: 'debian-units', file: 'test/slow/debian-units.test.ts', options: [], downloads: true }],
-    [{ name: 'slow', projects: ['slow'], options: [ONE_BY_ONE] }],
+    // The simulation fills one core for up to half an hour. The other step seldom needs both cores.
+    [
+      { name: 'placement', file: 'lab/simulator/placement/random-run.test.ts', options: LONG },
+      { name: 'slow', projects: ['slow'], options: [ONE_BY_ONE] },
+    ],
+    [{ name: 'long', projects: ['modules', 'e2e'], options: LONG }],
     [{ name: 'serf-matrix', script: 'test/slow/serf-matrix.sh' }],
     [{ name: 'haproxy-matrix', script: 'test/slow/haproxy-matrix.sh' }],
   ],
