@@ -436,3 +436,13 @@ test('move-address moves nothing if one move is refused, or a name is wrong', as
   await expect(move('lb-2', { address: '' })).rejects.toThrow(UsageError)
   expect(moved).toEqual([])
 })
+
+test('one long cell does not make the other rows of a table wider', () => {
+  const long = 'x'.repeat(200)
+  const table = formatTable([
+    ['WHAT', 'WHY'],
+    [long, 'a'],
+    ['joined', 'b'],
+  ])
+  expect(table).toBe(`WHAT    WHY\n${long}  a\njoined  b`)
+})

@@ -1,3 +1,6 @@
+/** A longer cell does not widen its column. Otherwise one long sentence would make each row wrap. */
+const COLUMN_WIDTH_MAX = 60
+
 /**
  * Formats rows as columns with two spaces between them. The last cell of a row is not padded.
  * @param paint adds colour to a cell
@@ -9,7 +12,7 @@ export function formatTable(
   const widths: number[] = []
   for (const row of rows)
     for (const [column, cell] of row.entries())
-      widths[column] = Math.max(widths[column] ?? 0, printable(cell).length)
+      if (cell.length <= COLUMN_WIDTH_MAX) widths[column] = Math.max(widths[column] ?? 0, cell.length)
   const formatRow = (row: readonly string[]) =>
     row.map((cell, column) => {
       const width = column === row.length - 1 ? 0 : (widths[column] ?? 0)
