@@ -31,8 +31,11 @@ import { scaleReport } from './scale.ts'
 const SHOW_ALL_MAX = 4
 const SHOWN_MAX = 40
 
-/** Returns one block of facts for each service, member, server, drain and detection that concerns the question. */
-export function evidenceOf(facts: Facts): WhyEvidence[] {
+/**
+ * Returns one block of facts for each service, member, server, drain and detection that concerns the question.
+ * @param isWell true if the answer names no error
+ */
+export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
   const { node, balancer, eventLogProblem, searchTerm } = facts
   const isAboutNode = searchTerm === undefined || searchTerm === node || searchTerm === 'haproxy'
   const subjects = [...facts.members, ...facts.servers]
@@ -40,9 +43,10 @@ export function evidenceOf(facts: Facts): WhyEvidence[] {
     isAboutNode ||
     name === searchTerm ||
     subjects.some(subject => subject.name === name || subject.address === name)
-  // Who asks about a whole site does not want a page for each healthy server.
+  // Who asks about a whole site, or about a host that is well, does not want a page for each healthy server.
   const isAboutSite = facts.pools.some(({ name }) => name === searchTerm) || facts.routes?.length
-  const allMax = isAboutSite ? 1 : SHOW_ALL_MAX
+  const hasSeveralServers = new Set(facts.servers.map(({ address }) => address)).size > 1
+  const allMax = isAboutSite || (isWell && hasSeveralServers) ? 1 : SHOW_ALL_MAX
   const selectShown = <T>(all: readonly T[], hasProblem: (item: T) => boolean) =>
     (all.length <= allMax ? all : all.filter(hasProblem)).slice(0, SHOWN_MAX)
   const services = selectShown(facts.services, service => service.state !== 'ready' || service.isFrozen)

@@ -153,6 +153,16 @@ test("the evidence shows a server's answer on one line", () => {
     body: 'health\r\nbad\n',
     tookMs: 1,
   }
-  const evidence = evidenceOf(withFacts({ servers: [{ ...SERVER, probe }] }))
+  const evidence = evidenceOf(withFacts({ servers: [{ ...SERVER, probe }] }), false)
   expect(evidence.find(({ from }) => from === 'readiness')?.facts['body']).toBe('health bad')
+})
+
+test('a host that is well gets no page for each of its servers, but a single server gets one from each balancer', () => {
+  const pages = (other: Partial<typeof SERVER>, isWell: boolean) =>
+    evidenceOf(withFacts({ servers: [SERVER, { ...SERVER, ...other }] }), isWell).filter(
+      ({ from }) => from === 'haproxy',
+    )
+  expect(pages({ address: '10.0.0.7:3001' }, true)).toHaveLength(0)
+  expect(pages({ address: '10.0.0.7:3001' }, false)).toHaveLength(2)
+  expect(pages({ balancer: 'lb-2' }, true)).toHaveLength(2)
 })

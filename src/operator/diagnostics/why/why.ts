@@ -45,7 +45,7 @@ export async function whyReport(
     answer: alertReport(answer, sources),
     also: alerts.slice(1, 1 + FURTHER_ALERTS_MAX).map(alert => alertReport(alert, sources)),
     failures: metrics && (await import('./failing-requests.ts')).failingRequests(metrics, facts),
-    evidence: evidenceOf(facts),
+    evidence: evidenceOf(facts, answer.level !== 'error'),
     records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
     silent: facts.silent,
     needsKey: facts.needsKey || undefined,
