@@ -29,7 +29,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   'failed-unproven': 'its member failed before the first good probe',
   'failed-draining': 'its member failed while the server was drained',
   'failed-down': ({ member }) =>
-    say`its member failed and its checks failed; it stays out until its agent is back, because another program may have its address. If only its agent is down: ${shell`muster drain --undo ${member}`}`,
+    say`its member and its checks failed; it stays out until its agent is back. If only its agent is down: ${shell`muster drain --undo ${member}`}`,
   'container-gone': 'its container has ended, and something else has its address',
   left: ({ requests, lateMs }) =>
     say`its member left${ifKnown`; ${count(requests, 'open request')}`}${ifKnown`; the drain ended after ${age(lateMs)}`}`,

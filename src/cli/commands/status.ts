@@ -56,7 +56,7 @@ function summaryText(summary: Summary): string {
   const { status, detail, sinceMs } = summary
   const isOver = status === 'ok' || sinceMs === undefined
   const began = isOver ? '' : `It began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
-  const lines = [`${summaryLine(summary)} (status: ${status})`, `${began} ${detail}`.trim()]
+  const lines = [`${summaryLine(summary)} (status: ${status})`, detail, began]
   return lines.filter(Boolean).map(printable).join('\n')
 }
 
