@@ -87,7 +87,7 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   const name = printable(server)
   const text = result.drains.some(({ addresses }) => addresses !== undefined)
     ? `${name} is not drained any more${notYet}; to give it the shared address: ${shell`muster move-address ${name}`}`
-    : `${name} takes new clients again${notYet}`
+    : `${name} may take new clients again${notYet}; to see whether it does: ${shell`muster why ${name}`}`
   report(options, text, result)
 }
 

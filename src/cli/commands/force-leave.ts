@@ -1,5 +1,6 @@
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
+import { EXIT } from '../output/exit.ts'
 import { report } from '../output/output.ts'
 import { withAgent } from '../serf/connect.ts'
 import { parseOptions, printErrorAndHelp, type SerfCommand } from '../serf/console.ts'
@@ -39,6 +40,7 @@ async function runForceLeave(options: ForceLeaveOptions, node: string): Promise<
     return member?.status ?? 'unknown'
   })
   report(options, outcomeOf(node, was, pruned), { node, was, pruned })
+  if (was === 'unknown') process.exitCode = EXIT.failed
 }
 
 function outcomeOf(node: string, was: string, pruned: boolean): string {
