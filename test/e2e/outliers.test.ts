@@ -58,7 +58,7 @@ async function untilReplaced(lb: TierAgent, url: string, count: number): Promise
 const detectionsOf = async (lb: TierAgent) => (await lb.status()).balancer?.detections?.join() ?? ''
 
 test.concurrent.each([
-  ['block', 'accepts requests and answers none', 'hung', {}],
+  ['block', 'answers none of its requests', 'hung', {}],
   ['break', 'answers with errors', 'failing', { scale: 2 }],
 ])('a server that got /%s is ejected, named and replaced', async (path, fault, cause, more) => {
   await using tier = await Tier.open()

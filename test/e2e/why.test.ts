@@ -180,7 +180,7 @@ test.concurrent('the first line of muster why names what is wrong with a server,
     await says(lb, 'm4', /^m4 (is|has been) out of .*nothing listens on .*connection refused/),
   ).toBe(1)
   expect(
-    await says(lb, 'm5', /^m5 accepts requests and answers none: it gets no new requests in pool web/),
+    await says(lb, 'm5', /^m5 answers none of its requests: it gets no new requests in pool web/),
   ).toBe(1)
   expect(
     await says(

@@ -92,7 +92,8 @@ export class EventLogWriter {
 
   recordDetection(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
-    const what = isActing ? toSentence(change) : `over: ${toSentence(change)}`
+    // The fault need not be over: detection also ends when the server is down or gone.
+    const what = isActing ? toSentence(change) : `no longer acts on this: ${toSentence(change)}`
     this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 

@@ -3,7 +3,7 @@ import { age, count, ifKnown, say, type Sentences, share, shell, utc } from '../
 import type { Detection, Reason } from './index.ts'
 
 const outlierFault = (cause: unknown) =>
-  cause === 'hung' ? 'accepts requests and answers none' : 'answers with errors'
+  cause === 'hung' ? 'answers none of its requests' : 'answers with errors'
 
 export const SERVER_REASONS: Sentences<Reason> = {
   'new': 'new',

@@ -19,7 +19,14 @@ import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type TrialRequest } from '../application.ts'
 import { applicationsIn, NOTHING_SAVED, noteWorkers, readRelease, readSaved } from './files.ts'
 import { type Layer, servicesOf, touchedDatabases } from '../layer.ts'
-import { APPLICATION_NAME, type Deploy, Id, pathsOf, SavedApplication } from '../schema.ts'
+import {
+  APPLICATION_NAME,
+  type Deploy,
+  EMPTY_RELEASE,
+  Id,
+  pathsOf,
+  SavedApplication,
+} from '../schema.ts'
 import type { ApplicationAlert } from '../sentences.ts'
 
 interface ApplicationsDeps {
@@ -216,7 +223,10 @@ export class Applications {
         this.#changes.notify()
       },
       onComplete: ({ user: actor, release, commit }) => {
-        const outcome = `complete, with release ${release}${ifKnown`, commit ${commit}`}`
+        const outcome =
+          release === EMPTY_RELEASE
+            ? 'removed'
+            : `complete, with release ${release}${ifKnown`, commit ${commit}`}`
         eventLog.append({ kind: 'command', actor, command: `deploy ${name}`, outcome })
       },
     })
