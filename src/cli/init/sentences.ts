@@ -40,7 +40,7 @@ const NOT_COPIED: Readonly<Record<LeftOutSetting['why'], string>> = {
 
 const PROBLEMS = {
   configured:
-    '/etc/muster/muster.yaml exists. To change what this host does, edit it and run: muster apply. To begin anew, add --force; the old file is kept as muster.yaml.old',
+    '/etc/muster/muster.yaml exists. To change what this host does, edit it and run `muster apply`. To begin anew, add --force; the old file is kept as muster.yaml.old',
   'agent-runs': ({ pid }: { pid: number | undefined }) =>
     say`an agent runs on this host. Stop it first: ${shell`systemctl stop muster`}${ifKnown`, or ${pid && shell`kill ${pid}`}`}`,
   'site-port': ({ process, port, unit, hasNoPool }: TakenPort & { hasNoPool?: boolean }) =>

@@ -43,7 +43,7 @@ export const RING_ALERTS: AlertTypes<RingAlert> = {
     topic: 'host',
     level: 'error',
     sentence:
-      'the next start of this agent would use another ring key than the ring has now. If all hosts get that key, restart their agents: muster handover. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
+      'the next start of this agent would use another ring key than the ring has now. If all hosts get that key, restart their agents with `muster handover`. Otherwise write the key of muster keys --list at cluster.encrypt, or into the file of cluster.keyring',
   },
   'next-balancer-key': {
     topic: 'host',

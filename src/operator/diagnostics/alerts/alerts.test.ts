@@ -605,7 +605,7 @@ const SITUATIONS: readonly Situation[] = [
     'failed-members',
     'error',
     node({ balancer: undefined, ring: { ...RING, failed: ['web-9'] } }),
-    ['1 member', 'muster why web-9', 'muster force-leave web-9'],
+    ['1 member', 'muster force-leave web-9'],
   ],
   // pool
   ['pool-well', 'ok', { searchTerm: 'web' }, ['2 of 2 servers']],
@@ -669,6 +669,12 @@ test('no sentence, cause or advice has a gap for a missing fact', () => {
   expect(texts.filter(text => gaps.some(gap => text.includes(gap)))).toEqual([])
 })
 
+test('no cause ends with a command, because people would copy its full stop', () => {
+  const alerts = SITUATIONS.flatMap(([, , changes]) => alertsOf(withFacts(changes)))
+  const causes = alerts.filter(({ level }) => level === 'error').map(causeOf)
+  expect(causes.filter(cause => /: muster [^,;]*\.$/.test(cause))).toEqual([])
+})
+
 test("another agent's texts cannot put a new line or a terminal's code into a sentence, cause or advice", () => {
   const hostile = (facts: unknown) =>
     JSON.parse(JSON.stringify(facts), (key, value: unknown) =>
@@ -718,7 +724,9 @@ test('doctor has one line for a crashing service and its server; muster why has 
   const paused = { state: 'drain', why: 'ejected-flapping', reason: 'traffic resumes in 8 s' } as const
   const looping = service({ restarts: 3, stateAgeMs: 2_000 }, server(paused))
   const [found, ...others] = alertsOf(withFacts({ ...looping, searchTerm: undefined }))
-  expect(sentenceOf(found as Alert)).toMatch(/, 3 restarts so far \(traffic resumes in 8 s\)$/)
+  expect(sentenceOf(found as Alert)).toMatch(
+    /^service app on web-2 ended .*, 3 restarts so far \(traffic resumes in 8 s\).*: muster logs app/,
+  )
   expect(others).toEqual([])
 
   const crashed = service({ state: 'backoff', reason: 'exit status 1' }, down({}))

@@ -235,7 +235,14 @@ test('a chat message says each thing once, and its hints work in the folder of t
     .trim()
     .split('\n')
     .map(line => JSON.parse(line).text)
-  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster site why web.')
+  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster site why web')
   // The summary of an outage can be about an earlier alert, so it is no repetition.
-  expect(texts[1]).toMatch(/^lb-1: A title\. disk\. Resolved: web-2 crashed\./)
+  expect(texts[1]).toMatch(/^lb-1: A title\.\ndisk\nResolved: web-2 crashed\./)
+})
+
+test('in the body of a mail, a command has no full stop, and works in the folder of the site', async () => {
+  const { start, stay, path } = ring()
+  const all = [await start('lb-1', `echo "$NOTIFY_DETAIL" >> ${path}`)]
+  await stay(all, 14, { alerts: ['See: muster why a', 'See: muster why b'] })
+  expect(readFileSync(path, 'utf8')).toBe('See: muster site why a – See: muster site why b\n')
 })

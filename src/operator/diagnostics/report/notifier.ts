@@ -53,7 +53,7 @@ interface NotifierDeps {
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is in force. */
   readonly command: () => string | undefined
-  /** True if `muster deploy` has put an application here. Then the readers of a chat use `muster site`. */
+  /** True if `muster deploy` has put an application here. Then the readers of a message use `muster site`. */
   readonly isSite: () => boolean
 }
 
@@ -230,28 +230,25 @@ export class Notifier {
     const before = this.#notified?.alerts ?? []
     const kept = before.filter(alert => !ended.includes(alert))
     const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
-    const { text, ...message } = wordsOf(
-      summary,
-      statusOf(alerts),
-      begun.filter(isAlert),
-      ended.filter(isAlert),
-    )
+    const words = wordsOf(summary, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
+    const forReader = (text: string) => (this.#deps.isSite() ? withSiteHints(text, {}) : text)
+    const message = {
+      ...words,
+      node,
+      text: `${node}: ${forReader(words.text)}`,
+      detail: forReader(words.detail),
+    }
     const env = {
       NOTIFY_STATUS: message.status,
       NOTIFY_STATUS_BEFORE: statusOf(before),
       NOTIFY_NODE: node,
       NOTIFY_SUMMARY: message.summary,
-      NOTIFY_DETAIL: message.detail,
-    }
-    const json = {
-      text: `${node}: ${this.#deps.isSite() ? withSiteHints(text, {}) : text}`,
-      node,
-      ...message,
+      NOTIFY_DETAIL: message.detail.replaceAll('\n', ' – '), // a hook's variable has one line
     }
     const startedMs = clock.nowMs()
     this.#isRunning = true
     const problem = await runHook(
-      { command, env, input: `${JSON.stringify(json)}\n`, signal: this.#stopped.signal },
+      { command, env, input: `${JSON.stringify(message)}\n`, signal: this.#stopped.signal },
       clock,
     )
     this.#isRunning = false
@@ -291,12 +288,13 @@ function wordsOf(
   begun: readonly SharedAlert[],
   ended: Notified['alerts'],
 ) {
-  const listed = (texts: readonly string[]) => {
+  const limited = (texts: readonly string[]) => {
     const more = texts.length > NAMED_MAX ? [`And ${texts.length - NAMED_MAX} more`] : []
-    return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}.`).join(' ')
+    return [...texts.slice(0, NAMED_MAX), ...more].map(text => say`${text}`)
   }
   const [first] = begun
-  const over = ended.length === 0 ? '' : `Resolved: ${listed(ended.map(({ title }) => title))}`
+  const over =
+    ended.length === 0 ? '' : `Resolved: ${limited(ended.map(({ title }) => title)).join('. ')}.`
   const isSummaryNews = summary.status === 'outage' || (first === undefined && over === '')
   const news =
     first === undefined
@@ -310,8 +308,9 @@ function wordsOf(
           line !== summaryLine(summary) && summaryLine(summary),
           summary.status !== 'ok' && summary.detail,
         ]
-      : [listed(withoutQuoted(begun.map(({ sentence }) => sentence)))]
-  const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join(' ')
+      : limited(withoutQuoted(begun.map(({ sentence }) => sentence)))
+  // A sentence can end with a command that people copy, so nothing follows it on its line.
+  const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join('\n')
   const detail = joined(...details, line !== over && over)
   // The sentence of an alert says all that its title says.
   const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
@@ -320,7 +319,7 @@ function wordsOf(
     text:
       first === undefined || hasOtherTitle
         ? joined(line, detail)
-        : [...details, summary.impact, over].filter(Boolean).join('\n'),
+        : joined(...details, summary.impact, over),
     summary: line,
     detail,
     firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),

@@ -28,6 +28,6 @@ export const CONFIG_ALERTS: AlertTypes<ConfigAlert> = {
     topic: 'server',
     level: ({ isSharing }) => (isSharing ? 'error' : 'intended'),
     sentence: ({ balancer, paths, isSharing }) =>
-      say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run there: muster apply`,
+      say`balancer ${balancer} and this one differ in ${paths}${isSharing ? ', so a move of the shared address can change what visitors get' : ''}. To make them alike, edit muster.yaml on one of them, and run \`muster apply\` there`,
   },
 }

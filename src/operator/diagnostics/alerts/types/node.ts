@@ -8,7 +8,6 @@ import {
   ifKnown,
   is,
   say,
-  shell,
   type Title,
   UNWRITABLE_DISK,
 } from '../../../../base/tools/index.ts'
@@ -65,8 +64,9 @@ const OF_RING = typesOf<Named>('member')({
     level: 'error',
     sentence: about => {
       const failed = lostMembers(about)
-      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. To see more: ${shell`muster why ${failed[0]}`}. ${forceLeaveHint(failed[0])}`
+      return say`${count(failed.length, 'member')} of the ring failed: ${failed}. ${forceLeaveHint(failed[0])}`
     },
+    cause: about => say`The ring has lost ${lostMembers(about)}`,
   },
 })
 

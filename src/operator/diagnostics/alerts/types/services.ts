@@ -12,7 +12,7 @@ import {
 } from '../../../../base/tools/index.ts'
 import { type CaseWith, isWithinStartTime, type Named } from '../cases.ts'
 import type { EnvironmentDifference } from '../environments.ts'
-import { nameAndTraffic, typesOf } from './parts.ts'
+import { nameAndTraffic, trafficState, typesOf } from './parts.ts'
 
 type ServiceCase = CaseWith<'service'>
 
@@ -31,7 +31,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       return say`${name} has been ready ${since} and is announced for pool ${service.pool}${unconfirmed}`
     },
   },
-  restarted: { level: 'info', sentence: restartedSentence },
+  restarted: { level: 'info', sentence: about => say`${theService(about)} ${restartText(about)}` },
   replaced: {
     level: 'info',
     sentence: ({ service }) => say`${service.name} on ${service.node} ${service.replacement}`,
@@ -50,7 +50,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
     level: 'error',
     sentence: about => {
       const { failure, reason, stateAgeMs, restarts } = about.service
-      if (about.service.state === 'ready') return restartedSentence(about)
+      if (about.service.state === 'ready') return crashedSentence(about)
       if (failure)
         return say`${theService(about)} ended: ${failure}; it was started again ${age(stateAgeMs)} ago and is not ready yet (${count(restarts, 'restart')} so far)`
       const soFar = ifKnown` (${count(restarts || undefined, 'restart')} so far)`
@@ -64,7 +64,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
   },
   'crash-loop': {
     level: 'error',
-    sentence: restartedSentence,
+    sentence: crashedSentence,
     title: about =>
       about.service.stateAgeMs >= STABLE_MS
         ? is('up again after many crashes')
@@ -185,10 +185,16 @@ function endedSentence(about: ServiceCase): string {
   return say`${subject} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself. To start it: ${shell`muster restart ${name}`}${host ? shell` --on ${host}` : ''}`
 }
 
-function restartedSentence(about: ServiceCase): string {
-  const { service, server } = about
+/** Begins with the crash, although the service runs again. "takes traffic" would read like good news. */
+function crashedSentence(about: ServiceCase): string {
+  const { name, node } = about.service
+  const [, command] = readTheLog(about)
+  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}. To read its log: ${command}`
+}
+
+function restartText({ service, server }: ServiceCase): string {
   const pause = server?.why === 'ejected-flapping' ? ifKnown` (${server.reason})` : ''
-  return say`${theService(about)} ended and was started again ${age(service.stateAgeMs)} ago${ifKnown`: ${service.failure}`}, ${count(service.restarts, 'restart')} so far${pause}`
+  return say`ended and was started again ${age(service.stateAgeMs)} ago${ifKnown`: ${service.failure}`}, ${count(service.restarts, 'restart')} so far${pause}`
 }
 
 function tooLargeSentence({ service }: ServiceCase): string {
@@ -214,7 +220,7 @@ function failureTitle({ service }: ServiceCase): Title | undefined {
 function crashCause({ name, service }: ServiceCase): string {
   return (
     ifKnown`The last error of ${name}: ${quoteLine(service.errorLine)}` ||
-    say`The process of ${name} ended${ifKnown`: ${service.failure || service.reason}`}`
+    say`Service ${service.name} on ${service.node} ended${ifKnown`: ${service.failure || service.reason}`}`
   )
 }
 
