@@ -246,3 +246,22 @@ test('in the body of a mail, a command has no full stop, and works in the folder
   await stay(all, 14, { alerts: ['See: muster why a', 'See: muster why b'] })
   expect(readFileSync(path, 'utf8')).toBe('See: muster site why a – See: muster site why b\n')
 })
+
+test('the message about an end does not report an error that has only just begun', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-1'] })
+  await stay(all, 9)
+  await stay(all, 5, { alerts: ['web-2'] })
+  await stay(all, 20)
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 ok -web-1'])
+})
+
+test('no message says ok between two errors, if the second one lasts', async () => {
+  const { start, stay, messages } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-1'] })
+  await stay(all, 9)
+  await stay(all, 20, { alerts: ['web-2'] })
+  expect(messages()).toEqual(['lb-1 degraded +web-1', 'lb-1 degraded +web-2 -web-1'])
+})

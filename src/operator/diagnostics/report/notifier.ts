@@ -152,7 +152,8 @@ export class Notifier {
     // An end waits for the alerts that may be ending right now, so that one message has them all.
     const goneMs = sent.map(goneMsOf)
     const isEndDue = goneMs.some(ms => ms >= endMs) && !goneMs.some(ms => ms > 0 && ms <= DIP_MS_MAX)
-    const isDue = isEndDue || begun.some(({ totalMs }) => totalMs >= FOR_MS)
+    // An end also waits until a new error has lasted or gone. Each deploy has such errors for a moment.
+    const isDue = begun.length === 0 ? isEndDue : begun.some(({ totalMs }) => totalMs >= FOR_MS)
     if (command === undefined || this.#isRunning) return
     const isPending =
       isDue || [...this.#seen.values()].some(seen => isNew(seen) && seen.totalMs >= FOR_MS)
