@@ -116,10 +116,29 @@ test.concurrent('a plain Serf agent stays drained on every balancer after kill -
   )
 
   const undone = await muster(next, 'drain', '--undo', 'web-11')
-  expect(undone.exit, undone.stderr).toBe(0)
+  expect(undone).toMatchObject({
+    exit: 0,
+    stderr: expect.stringMatching(/^web-11 is not drained any more/),
+  })
+  expect(undone.stderr).not.toMatch(/^but /m)
   for (const lb of [next, second, third]) await untilReady(lb, ['web-11', 'web-12'])
   expect((await muster(second, 'drain')).stdout).toContain('nothing is drained')
   expect((await muster(second, 'drain', '--undo', 'web-11')).exit).toBe(1)
+})
+
+test.concurrent('the undo of a drain says so if the server still cannot take traffic', async () => {
+  await using tier = await Tier.open()
+  const balancer = balancerOn(tier, 1, { min_servers: 0 })
+  await tier.serf('web-11', 11, ['-tag', 'role=backend', ...tier.joinQuickly()]) // without a web server
+  await eventually(
+    () => muster(balancer, 'why', 'web-11'),
+    ({ exit, stdout }) => exit === 1 && stdout.includes('refused'),
+  )
+  expect(await muster(balancer, 'drain', 'web-11')).toMatchObject({ exit: 0 })
+
+  const undone = await muster(balancer, 'drain', '--undo', 'web-11')
+  expect(undone.exit).toBe(0)
+  expect(undone.stderr).toMatch(/^web-11 is not drained any more\nbut web-11 .*refused/)
 })
 
 test.concurrent('muster drain waits for running requests, shows their age and exits with 5 when it times out, and --force needs a reason', async () => {

@@ -85,10 +85,19 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
   const notYet =
     result.silent.length === 0 ? '' : `, but not yet on ${joinNames(result.silent)} (no answer)`
   const name = printable(server)
-  const text = result.drains.some(({ addresses }) => addresses !== undefined)
-    ? `${name} is not drained any more${notYet}; to give it the shared address: ${shell`muster move-address ${name}`}`
-    : `${name} may take new clients again${notYet}; to see whether it does: ${shell`muster why ${name}`}`
-  report(options, text, result)
+  const hint = result.drains.some(({ addresses }) => addresses !== undefined)
+    ? `; to give it the shared address: ${shell`muster move-address ${name}`}`
+    : ''
+  report(options, `${name} is not drained any more${notYet}${hint}`, result)
+  await warnIfUnwell(options, server)
+}
+
+/** Prints what is still wrong with a server. The end of a drain does not bring a dead host back. */
+async function warnIfUnwell(options: DrainOptions, server: string): Promise<void> {
+  const why = await apiRequest(socketOf(options), 'GET /v1/why', { what: server }).catch(
+    () => undefined,
+  )
+  if (why?.answer.level === 'error') printMessage(`but ${printable(why.answer.sentence)}`)
 }
 
 async function drain(options: DrainOptions, server: string, params: ReasonOptions) {
