@@ -365,7 +365,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       lb,
       'a3',
-      /^a3 is not in pool web: its service app ended \d+ [sm] ago: «exit status 3: "Error: no database"» \(says a3\); it is started again/,
+      /^service app on a3 ended \d+ [sm] ago and will be started again: «exit status 3: "Error: no database"» \(says a3\).*: muster logs app/,
     ),
   ).toBe(1)
   expect(
@@ -402,7 +402,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
   ).toBe(1)
   await tier.signal(await pidOf('a10'), 'KILL')
   const restarted =
-    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: «killed by SIGKILL» \(says a10\), 1 restart so far$/
+    /^a10 takes traffic in pool web: its service app ended and was started again \d+ [sm] ago: «killed by SIGKILL \(.*dmesg.*\)» \(says a10\), 1 restart so far$/
   // A crash stays an error until the new process has run for some seconds.
   await eventually(
     () => says(lb, 'a10', restarted),
@@ -412,7 +412,7 @@ test.concurrent("muster why explains the state of a service, asked at the balanc
     await says(
       a['a10'] as TierAgent,
       'app',
-      /^a10 takes traffic .* on lb: .*started again \d+ [sm] ago: killed by SIGKILL, 1 restart/,
+      /^a10 takes traffic .* on lb: .*started again \d+ [sm] ago: killed by SIGKILL \(.*\), 1 restart/,
     ),
   ).toBe(0)
 

@@ -1,3 +1,4 @@
+import { shell } from '../../base/tools/index.ts'
 import {
   AgentUnreachableError,
   apiRequest,
@@ -119,7 +120,9 @@ function checkSearchText(text: string | undefined): string | undefined {
 
 async function noLinesText(socket: string, service?: string, grep?: string): Promise<string> {
   if (grep !== undefined) return 'no line has this text'
-  if (service !== 'access') return 'no lines yet'
+  if (service === undefined) return 'no lines yet'
+  if (service !== 'access')
+    return `no lines yet; a log has only what the service prints. For its state and its last crash: ${shell`muster why ${service}`}`
   const { balancer } = await apiRequest(socket, 'GET /v1/status')
   return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : NO_REQUESTS
 }

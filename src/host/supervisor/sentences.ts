@@ -74,8 +74,12 @@ const SIGNAL_STATUSES: Readonly<Record<string, string>> = {
   159: 'signal 31, SIGSYS',
 }
 
-const IGNORE_PIPE =
-  ' (systemd and supervisord ignore that signal; for a process, `ignore_sigpipe: true` does the same)'
+/** These signals leave nothing in the service's log, so the reason must help. */
+const SIGNAL_HINTS: Readonly<Record<string, string>> = {
+  SIGKILL: 'if memory ran out, `dmesg` on its host says so',
+  SIGPIPE:
+    'systemd and supervisord ignore that signal; for a process, `ignore_sigpipe: true` does the same',
+}
 
 const CRLF = '; the script has the line ends of Windows. Convert it, for example with dos2unix'
 
@@ -88,7 +92,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'stop-timeout': ({ timeoutMs }) =>
     say`killed by SIGKILL, because it still ran ${age(timeoutMs)} after its stop signal`,
   killed: ({ signal, line }) =>
-    say`killed by ${signal}${signal === 'SIGPIPE' ? IGNORE_PIPE : ''}${ifKnown`: ${quoteLine(line)}`}`,
+    say`killed by ${signal}${ifKnown` (${SIGNAL_HINTS[say`${signal}`]})`}${ifKnown`: ${quoteLine(line)}`}`,
   'out-of-memory': ({ line }) =>
     say`killed by the kernel: it needed more memory than \`mem_limit\` allows${ifKnown`: ${quoteLine(line)}`}`,
   'not-started': ({ words, line }) => say`${words}${ifKnown`: ${quoteLine(line)}`}`,

@@ -773,9 +773,7 @@ test('if one of several services on a host crashes, there is one alert, and it n
     ],
   })
   expect(alertsOf(facts).map(sentenceOf)).toEqual([
-    expect.stringMatching(
-      /^lb-1:3003 is not in pool web: its service on-3003 ended 1 m ago: exit status 3/,
-    ),
+    expect.stringMatching(/^service on-3003 on lb-1 ended 1 m ago .*: exit status 3/),
   ])
 })
 

@@ -10,7 +10,7 @@ import {
   shell,
   type Title,
 } from '../../../../base/tools/index.ts'
-import { type CaseWith, isWithinStartTime, type Named } from '../cases.ts'
+import { type CaseWith, isWithinStartTime, type Named, RECENT_MS } from '../cases.ts'
 import type { EnvironmentDifference } from '../environments.ts'
 import { nameAndTraffic, trafficState, typesOf } from './parts.ts'
 
@@ -48,14 +48,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
   },
   crashed: {
     level: 'error',
-    sentence: about => {
-      const { failure, reason, stateAgeMs, restarts } = about.service
-      if (about.service.state === 'ready') return crashedSentence(about)
-      if (failure)
-        return say`${theService(about)} ended: ${failure}; it was started again ${age(stateAgeMs)} ago and is not ready yet (${count(restarts, 'restart')} so far)`
-      const soFar = ifKnown` (${count(restarts || undefined, 'restart')} so far)`
-      return say`${theService(about)} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is started again${soFar}${lastOutput(about)}`
-    },
+    sentence: about => crashedSentence(about),
     title: about =>
       failureTitle(about) ??
       (about.service.restarts >= 2 ? KEEPS_CRASHING : { present: 'crashed', past: 'crashed' }),
@@ -64,7 +57,8 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
   },
   'crash-loop': {
     level: 'error',
-    sentence: crashedSentence,
+    sentence: about =>
+      crashedSentence(about, say`. This alert ends after ${age(RECENT_MS)} without a crash`),
     title: about =>
       about.service.stateAgeMs >= STABLE_MS
         ? is('up again after many crashes')
@@ -185,16 +179,21 @@ function endedSentence(about: ServiceCase): string {
   return say`${subject} ended ${age(stateAgeMs)} ago${ifKnown`: ${reason}`}; it is not started again by itself. To start it: ${shell`muster restart ${name}`}${host ? shell` --on ${host}` : ''}`
 }
 
-/** Begins with the crash, although the service runs again. "takes traffic" would read like good news. */
-function crashedSentence(about: ServiceCase): string {
+/** Begins with the crash, even if the service runs again. "takes traffic" would read like good news. */
+function crashedSentence(about: ServiceCase, remark = ''): string {
   const { name, node } = about.service
   const [, command] = readTheLog(about)
-  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}. To read its log: ${command}`
+  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${remark}. To read its log: ${command}`
 }
 
-function restartText({ service, server }: ServiceCase): string {
-  const pause = server?.why === 'ejected-flapping' ? ifKnown` (${server.reason})` : ''
-  return say`ended and was started again ${age(service.stateAgeMs)} ago${ifKnown`: ${service.failure}`}, ${count(service.restarts, 'restart')} so far${pause}`
+function restartText(about: ServiceCase): string {
+  const { state, failure, reason, stateAgeMs, restarts } = about.service
+  const soFar = ifKnown`, ${count(restarts || undefined, 'restart')} so far`
+  if (state === 'backoff')
+    return say`ended ${age(stateAgeMs)} ago and will be started again${ifKnown`: ${reason}`}${soFar}${lastOutput(about)}`
+  const pause = about.server?.why === 'ejected-flapping' ? ifKnown` (${about.server.reason})` : ''
+  const notReady = state === 'ready' ? '' : '; it is not ready yet'
+  return say`ended and was started again ${age(stateAgeMs)} ago${ifKnown`: ${failure}`}${soFar}${pause}${notReady}`
 }
 
 function tooLargeSentence({ service }: ServiceCase): string {
