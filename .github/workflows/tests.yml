@@ -61,7 +61,7 @@ jobs:
       matrix:
         suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test"]' || '["test", "test:slow", "test:package"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 240
     container:
       image: node:20-bookworm
       options: --privileged --init
