@@ -251,7 +251,7 @@ export class Balancer implements AsyncDisposable {
     this.wake()
   }
 
-  /** Lets a failed member's server take traffic again, from the next `setServers` on. @param endpoint `ip:port` */
+  /** Lets a failed member's server return if it passes a probe, after the next `setServers`. @param endpoint `ip:port` */
   readmit(pool: string, endpoint: string): void {
     this.#parts.reconciler.decisions.table.readmit(pool, endpoint)
   }

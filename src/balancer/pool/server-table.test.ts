@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { allowedIn, type WantedServer } from './server.ts'
+import { allowedIn, serverKey, type WantedServer } from './server.ts'
 import { type MemberStates, ServerTable } from './server-table.ts'
 
 const era = { nowMs: 1_000, joinedAtMs: 0, drainTimeoutMs: 30_000 }
@@ -38,6 +38,23 @@ test('the member of a server named `member:port` is found, too', () => {
 
 test('a server in HAProxy stays in traffic if its member is unknown', () => {
   expect(fateOf('web-9', 3000, new Map([['web-1', 'alive']]))).toBe('unclaimed, ready')
+})
+
+test('a dead server that an operator readmits returns only if it answers the next probe', () => {
+  const table = new ServerTable(() => false)
+  table.update([{ ...found('web-1'), host: 'web-1', state: 'ready', liveness: 'failed' }], undefined, 0)
+  const stateAfter = (...probes: boolean[]) => {
+    for (const isGood of probes) table.recordProbe(serverKey('web', '10.0.0.2:3000'), isGood)
+    table.decide(era)
+    return table.all()[0]?.decision.targetState
+  }
+  expect(stateAfter()).toBe('maint')
+
+  table.readmit('web', '10.0.0.2:3000')
+  expect([stateAfter(), stateAfter(false), stateAfter(true)]).toEqual(['maint', 'maint', 'maint'])
+
+  table.readmit('web', '10.0.0.2:3000')
+  expect(stateAfter(true)).toBe('ready')
 })
 
 /**

@@ -216,10 +216,12 @@ export class ServerTable {
     return { servers: this.snapshot(), removed, recheckAtMs }
   }
 
-  /** Tells whether a server needs probes: it has not passed one yet, or its `liveness` is `failed`. */
+  /** Tells whether a server needs probes: it has not passed one yet, has failed, or is readmitted. */
   needsProbe(key: string): boolean {
     const server = this.#servers.get(key)
-    return server !== undefined && (!server.isProven || server.liveness === 'failed')
+    return (
+      server !== undefined && (!server.isProven || server.liveness === 'failed' || server.isReadmitted)
+    )
   }
 
   /** @returns whether the probe's result may change a decision */
@@ -229,23 +231,23 @@ export class ServerTable {
     const before = { ...server }
     server.failedProbes = isGood ? 0 : before.failedProbes + 1
     server.isProven ||= isGood
+    if (server.isReadmitted) {
+      server.isReadmitted = false
+      if (isGood && server.decision.isDead === true) forgetDeath(server)
+      return true
+    }
     return isGood
       ? !before.isProven || before.failedProbes > 0
       : before.failedProbes < FAILED_PROBES_MAX
   }
 
   /**
-   * Lets a failed member's server return to traffic when its checks pass. An operator has confirmed that
-   * the address still belongs to this server, not to an untrusted peer.
+   * Lets a failed member's server return to traffic if it passes a probe now. An operator has confirmed
+   * that the address still belongs to this server, not to an untrusted peer.
    */
   readmit(pool: string, endpoint: string): void {
     const server = this.get(pool, endpoint)
-    if (server?.decision.isDead !== true) return
-    server.decision = { targetState: 'maint', reason: server.decision.reason }
-    server.isProven = true
-    server.lastDownMs = undefined
-    server.failedProbes = 0
-    server.checksFail = false // otherwise it would begin as down, which is the next break
+    if (server?.decision.isDead === true) server.isReadmitted = true
   }
 
   #updateAnnounced(key: string, wanted: WantedServer, nowMs: number): void {
@@ -348,6 +350,12 @@ function ownerOf(
   if (first.liveness === 'alive' && second.liveness !== 'alive') return first
   if (first.liveness !== 'alive' && second.liveness === 'alive') return second
   return previousOwner === second.name ? second : first
+}
+
+function forgetDeath(server: Server): void {
+  server.decision = { targetState: 'maint', reason: server.decision.reason }
+  server.lastDownMs = undefined
+  server.checksFail = false // otherwise it would begin as down, which is the next break
 }
 
 function isInTraffic(server: Server): boolean {

@@ -132,6 +132,8 @@ export interface Server {
   uncheckedAddress: { readonly ip: string; readonly port: number } | undefined
   /** How many probes of this agent have failed in a row. */
   failedProbes: number
+  /** An operator has readmitted this dead server. The next probe decides whether it returns. */
+  isReadmitted: boolean
 }
 
 export function newServer(wanted: WantedServer, nowMs: number): Server {
@@ -153,6 +155,7 @@ export function newServer(wanted: WantedServer, nowMs: number): Server {
     drainingSinceMs: undefined,
     uncheckedAddress: undefined,
     failedProbes: 0,
+    isReadmitted: false,
   }
 }
 

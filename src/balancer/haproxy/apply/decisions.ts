@@ -359,13 +359,12 @@ export class Decisions {
     }
   }
 
-  /** Probes new servers. Also probes the servers of failed members, if HAProxy does not check them. */
+  /** Probes new and readmitted servers, and those of failed members if HAProxy does not check them. */
   #updateProbes(): void {
     const targets = new Map<string, ProbeTarget[]>()
-    for (const { key, wanted, isProven, decision, liveness, uncheckedAddress } of this.table.all()) {
-      const isEntering = decision.targetState === 'entering' && !isProven
-      const addressIfFailed = liveness === 'failed' ? uncheckedAddress : undefined
-      const address = isEntering ? wanted : addressIfFailed
+    for (const server of this.table.all()) {
+      const { key, wanted } = server
+      const address = addressToProbe(server)
       if (address === undefined || !this.#layout.hasPool(wanted.pool)) continue
       const { ip, port } = address
       const check = probeTargetOf(this.#layout.config.pools[wanted.pool], ip, port)
@@ -388,6 +387,13 @@ export class Decisions {
     }
     this.#livenessProber.setTargets(targets)
   }
+}
+
+function addressToProbe(server: Readonly<Server>) {
+  const { wanted, observed } = server
+  if (server.decision.targetState === 'entering' && !server.isProven) return wanted
+  if (server.isReadmitted) return observed?.port ? observed : wanted
+  return server.liveness === 'failed' ? server.uncheckedAddress : undefined
 }
 
 function detectionSettingsOf(settings: PoolSettings | undefined): DetectionSettings | undefined {
