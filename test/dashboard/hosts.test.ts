@@ -53,6 +53,7 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
   const restart = (...flags: string[]) => tier.ask(first, 'restart', 'web', ...flags)
   await expect(restart('--on', 'web-9')).rejects.toThrow('web-9 is not a member')
   await expect(restart('--on', 'lb')).rejects.toThrow('lb has no service web')
+  await expect(tier.ask(first, 'restart', 'api')).rejects.toThrow('add --on HOST or --everywhere')
   await expect(restart('--on', '')).rejects.toThrow('exit code 2')
   await expect(restart('--on', 'web-3', '--everywhere')).rejects.toThrow('only one of')
   expect(await restart('--on', 'web-3')).toContain('web-3: ready')

@@ -1,4 +1,3 @@
-import { shell } from '../../base/tools/index.ts'
 import {
   AgentUnreachableError,
   apiRequest,
@@ -100,7 +99,7 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const hasPrinted = await printOldLines(lines, count, printer)
   if (signal.aborted) return
   await throwIfAllFailed(sources, sourceOf, socket, signal)
-  if (!hasPrinted && count !== 0) printMessage(await noLinesText(socket, service, grep))
+  if (!hasPrinted && count !== 0) printMessage(await noLinesText(socket, service, options))
   if (everywhere) await reportAbsentHosts(socket)
   if (!follow) return reportMissing(sources)
   const follower = new LogFollower(printer, sinceMs ?? nowMs, signal)
@@ -118,13 +117,16 @@ function checkSearchText(text: string | undefined): string | undefined {
   throw new UsageError(`--grep takes a text of 1 to ${SEARCH_LENGTH_MAX} characters`)
 }
 
-async function noLinesText(socket: string, service?: string, grep?: string): Promise<string> {
+async function noLinesText(
+  socket: string,
+  service: string | undefined,
+  { grep, since }: LogsOptions,
+): Promise<string> {
   if (grep !== undefined) return 'no line has this text'
-  if (service === undefined) return 'no lines yet'
-  if (service !== 'access')
-    return `no lines yet; a log has only what the service prints. For its state and its last crash: ${shell`muster why ${service}`}`
-  const { balancer } = await apiRequest(socket, 'GET /v1/status')
-  return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : NO_REQUESTS
+  const status = service === 'access' ? await apiRequest(socket, 'GET /v1/status') : undefined
+  if (status?.balancer?.lacksAccessLog === true) return NO_ACCESS_LOG
+  if (since !== undefined) return 'no lines in that time'
+  return service === 'access' ? NO_REQUESTS : 'no lines yet'
 }
 
 function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {

@@ -1,4 +1,9 @@
-import { apiRequest, type RolloutOutcome, WATCH_MS_MAX } from '../../cluster/api/index.ts'
+import {
+  apiRequest,
+  NotFoundError,
+  type RolloutOutcome,
+  WATCH_MS_MAX,
+} from '../../cluster/api/index.ts'
 import { parseDuration, shell, systemClock } from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { findReplica } from '../client/find-replica.ts'
@@ -92,7 +97,14 @@ export async function runRestart(options: RestartOptions, service: string): Prom
   const status = await apiRequest(socket, 'GET /v1/status', host).catch(() => undefined)
   const { services = [], templates = [] } = status ?? {}
   const instances = [...services, ...templates].filter(({ name }) => name === service)
-  const begun = await apiRequest(socket, 'POST /v1/restart', { ...host, service, user: userName() })
+  const begun = await apiRequest(socket, 'POST /v1/restart', {
+    ...host,
+    service,
+    user: userName(),
+  }).catch((failure: unknown) => {
+    if (!(failure instanceof NotFoundError) || options.on !== undefined) throw failure
+    throw new NotFoundError(`${failure.message}. If other hosts run it, add --on HOST or --everywhere`)
+  })
   if (begun.stopsFirst === true) printMessage(stopsFirstText(options.on ?? service))
   if (options.release === undefined && instances.some(({ hasRelease }) => hasRelease))
     printReleaseLeftOut(service)
