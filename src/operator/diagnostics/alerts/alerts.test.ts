@@ -883,6 +883,14 @@ test('a server is blamed for errors only if it is worse than the others of its p
   expect(blamed(9)).toEqual(['web-1'])
 })
 
+test('after a kill by a signal, the alert names the log only if the service has said something about it', () => {
+  const killed = { restarts: 7, failure: 'killed by SIGABRT', failureCode: 'killed' } as const
+  expect(sentenceOf(firstAlert(service(killed, {})))).not.toContain('muster logs')
+  expect(sentenceOf(firstAlert(service({ ...killed, errorLine: 'heap limit' }, {})))).toContain(
+    'muster logs',
+  )
+})
+
 test('a service that has just crashed is not well, although it is ready again', () => {
   const codeAfter = (stateAgeMs: number) =>
     firstAlert(service({ restarts: 1, failure: 'exit status 1', stateAgeMs }, {})).code

@@ -53,7 +53,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       failureTitle(about) ??
       (about.service.restarts >= 2 ? KEEPS_CRASHING : { present: 'crashed', past: 'crashed' }),
     cause: crashCause,
-    advice: readTheLog,
+    advice: crashAdvice,
   },
   'crash-loop': {
     level: 'error',
@@ -64,7 +64,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
         ? is('up again after many crashes')
         : (failureTitle(about) ?? KEEPS_CRASHING),
     cause: crashCause,
-    advice: readTheLog,
+    advice: crashAdvice,
   },
   quarantined: {
     level: 'error',
@@ -72,14 +72,14 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       say`${theService(about)} was given up after ${count(about.service.restarts, 'restart')}${ifKnown`: ${about.service.reason}`}${lastOutput(about)}`,
     title: about => failureTitle(about) ?? { present: 'crashed too often', past: 'crashed too often' },
     cause: crashCause,
-    advice: readTheLog,
+    advice: crashAdvice,
   },
   ended: {
     level: 'error',
     sentence: endedSentence,
     title: { present: ['has ended', 'have ended'], past: 'ended' },
     cause: crashCause,
-    advice: readTheLog,
+    advice: crashAdvice,
   },
   done: { level: 'ok', sentence: endedSentence },
   'not-ready': {
@@ -182,8 +182,8 @@ function endedSentence(about: ServiceCase): string {
 /** Begins with the crash, even if the service runs again. "takes traffic" would read like good news. */
 function crashedSentence(about: ServiceCase, remark = ''): string {
   const { name, node } = about.service
-  const [, command] = readTheLog(about)
-  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${remark}. To read its log: ${command}`
+  const hint = isKilledSilently(about) ? '' : say`. To read its log: ${logCommand(about)}`
+  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${remark}${hint}`
 }
 
 function restartText(about: ServiceCase): string {
@@ -223,6 +223,20 @@ function crashCause({ name, service }: ServiceCase): string {
   )
 }
 
-function readTheLog({ service }: ServiceCase): Advice {
-  return ['Read the log.', shell`muster logs ${service.name} --everywhere`]
+/** After such an end, the log has only older lines, and their errors would mislead. */
+function isKilledSilently({ service }: ServiceCase): boolean {
+  return service.failureCode === 'killed' && service.errorLine === undefined
+}
+
+function crashAdvice(about: ServiceCase): Advice {
+  if (!isKilledSilently(about)) return readTheLog(about)
+  return [say`See whether the kernel has killed it, on ${about.service.node}.`, 'sudo dmesg']
+}
+
+function readTheLog(about: ServiceCase): Advice {
+  return ['Read the log.', logCommand(about)]
+}
+
+function logCommand({ service }: ServiceCase): string {
+  return shell`muster logs ${service.name} --everywhere`
 }
