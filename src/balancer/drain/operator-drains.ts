@@ -8,7 +8,7 @@ import {
   type RequestOf,
   type UndoneDrains,
 } from '../../cluster/api/index.ts'
-import { type Clock, formatCount, JobQueue, shell } from '../../base/tools/index.ts'
+import { type Clock, formatCount, JobQueue, quote, shell } from '../../base/tools/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
@@ -244,9 +244,9 @@ export class OperatorDrains {
     const servers = namedServers(this.#deps.serf.members())
     const { server, pool } = { ...input, ...resolveServer(input.server, servers) }
     if (!isServerName(server))
-      throw new NotFoundError(`${JSON.stringify(server)} cannot be the name of a server`)
+      throw new NotFoundError(`${quote(server)} cannot be the name of a server`)
     if (pool !== undefined && !isPoolName(pool))
-      throw new NotFoundError(`${JSON.stringify(pool)} cannot be the name of a pool`)
+      throw new NotFoundError(`${quote(pool)} cannot be the name of a pool`)
     return { server, pool }
   }
 

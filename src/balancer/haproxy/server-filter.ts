@@ -1,4 +1,4 @@
-import type { Log } from '../../base/tools/index.ts'
+import { type Log, quote } from '../../base/tools/index.ts'
 import { refusalOf, type WantedServer } from '../pool/index.ts'
 
 const SERVERS_MAX = 20_000
@@ -32,7 +32,7 @@ export class ServerFilter {
     this.refusedCount++
     if (!this.#warned.has(name) && this.#warned.size < WARNINGS_MAX) {
       this.#warned.add(name)
-      this.#log.warn({ member: JSON.stringify(name.slice(0, 128)), refusal }, 'endpoint refused')
+      this.#log.warn({ member: quote(name.slice(0, 128)), refusal }, 'endpoint refused')
     }
     return false
   }

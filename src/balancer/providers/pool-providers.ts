@@ -8,6 +8,7 @@ import {
   isLoopback,
   Listeners,
   messageOf,
+  quote,
   Scope,
   StateFile,
 } from '../../base/tools/index.ts'
@@ -328,7 +329,7 @@ function checked(list: ServerList, { source }: Provider, allowsLoopback: boolean
   for (const server of list.servers) {
     const address = formatAddress(server)
     const refusal = !allowsLoopback && isLoopback(server.ip) ? LOOPBACK_REFUSAL : refusalOf(server)
-    if (refusal !== undefined) refused.push(`${JSON.stringify(server.name.slice(0, 64))}: ${refusal}`)
+    if (refusal !== undefined) refused.push(`${quote(server.name.slice(0, 64))}: ${refusal}`)
     else if (servers.has(address)) ignored.push(`a second entry for ${address}`)
     // With `{ ...server, source }`, V8 gives each object a class of its own. All later steps would be many times slower.
     else servers.set(address, Object.assign({}, server, { source }))

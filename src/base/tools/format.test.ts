@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { formatAge, formatBytes, formatCount, quoteAgent, shell } from './format.ts'
+import { formatAge, formatBytes, formatCount, quoteAgent, quoteLine, shell } from './format.ts'
 
 test('an age is shown in the largest unit that fits, and only the number 1 has a singular', () => {
   const ages = [-1, 0, 59_999, 60_000, 3_600_000, 90_000_000].map(formatAge)
@@ -15,6 +15,12 @@ test('an age is shown in the largest unit that fits, and only the number 1 has a
 test('a size is shown in the largest unit that fits', () => {
   const sizes = [512, 12 * 2 ** 10, 999 * 2 ** 20, 2 ** 31, 40 * 2 ** 30].map(formatBytes)
   expect(sizes).toEqual(['512 B', '12 KiB', '999 MiB', '2.0 GiB', '40 GiB'])
+})
+
+test('a quoted text cannot control a terminal, or change the direction of the text', () => {
+  expect(quoteLine('a\x1b[2J \x7f \x9b2J \u202eü')).toBe(
+    String.raw`"a\u001b[2J \u007f \u009b2J \u202eü"`,
+  )
 })
 
 test('a command has ordinary words as they are, others in quotes, and no unsafe word', () => {

@@ -1,5 +1,8 @@
 /** Formats values for people. This file imports nothing, so the dashboard uses it, too. */
 
+/** Matches characters that control a terminal, begin a new line, or change the direction of the text. */
+export const CONTROL_CHARACTERS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
+
 const QUOTE_LENGTH_MAX = 160
 const AGENT_QUOTE_LENGTH_MAX = 1_000
 /**
@@ -36,10 +39,19 @@ export function formatCount(count: number, noun: string): string {
   return `${digits} ${noun}${count === 1 ? '' : 's'}`
 }
 
+/**
+ * Puts a foreign text into double quotes, and escapes each of its `CONTROL_CHARACTERS`. `JSON.stringify`
+ * alone would leave DEL, the C1 controls and the bidirectional controls in it.
+ */
+export function quote(text: string): string {
+  const escaped = (character: string) => `\\u${character.charCodeAt(0).toString(16).padStart(4, '0')}`
+  return JSON.stringify(text).replace(CONTROL_CHARACTERS, escaped)
+}
+
 /** Quotes a text of another program, shortened to one line. @returns undefined for an empty text */
 export function quoteLine(text: string | undefined): string | undefined {
   const line = typeof text === 'string' ? toOneLine(text) : ''
-  return line === '' ? undefined : JSON.stringify(shorten(line, QUOTE_LENGTH_MAX))
+  return line === '' ? undefined : quote(shorten(line, QUOTE_LENGTH_MAX))
 }
 
 /** Marks a text as the words of another agent, so that nobody takes it for this agent's advice. */

@@ -41,9 +41,11 @@ export { parseEnvFile } from './env-file.ts'
 export { assert, hasCode, MusterError, messageOf } from './errors.ts'
 export { Feed } from './feed.ts'
 export {
+  CONTROL_CHARACTERS,
   formatAge,
   formatBytes,
   formatCount,
+  quote,
   quoteAgent,
   quoteLine,
   shell,

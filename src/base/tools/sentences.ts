@@ -2,7 +2,7 @@
  * Puts values into sentences. A value can come from another agent or program, so it can be missing,
  * or have another type than the compiler knows. No function here throws because of that.
  */
-import { formatAge, formatBytes, formatCount, shorten } from './format.ts'
+import { CONTROL_CHARACTERS, formatAge, formatBytes, formatCount, shorten } from './format.ts'
 
 /** A value in a sentence. A list becomes `a, b and c`. */
 export type SentenceField = string | number | readonly (string | number)[] | undefined
@@ -12,8 +12,6 @@ export const MISSING = '(unknown)'
 
 /** Matches the alerts at the end of HAProxy's output, which only say that there were errors. */
 const ALERT_SUMMARY = /: (Fatal errors|Error\(s\)) found in configuration/
-/** Matches characters that control a terminal, begin a new line, or change the direction of the text. */
-const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 const NAMES_MAX = 5
 const LINE_LENGTH_MAX = 300
 const FIELD_LENGTH_MAX = 2_000
@@ -98,7 +96,7 @@ function textOf(field: unknown): string | undefined {
 function valueText(value: unknown): string | undefined {
   if (typeof value !== 'string') return isNumber(value) ? String(value) : undefined
   const line = shorten(mainLine(value), FIELD_LENGTH_MAX)
-  return line.replace(UNPRINTABLE, character => (/\s/.test(character) ? ' ' : '\ufffd'))
+  return line.replace(CONTROL_CHARACTERS, character => (/\s/.test(character) ? ' ' : '\ufffd'))
 }
 
 /**

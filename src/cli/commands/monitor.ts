@@ -1,5 +1,5 @@
 import { apiRequest, type EventReport } from '../../cluster/api/index.ts'
-import { formatAddress, sleep, systemClock } from '../../base/tools/index.ts'
+import { formatAddress, quote, sleep, systemClock } from '../../base/tools/index.ts'
 import type { Decoded } from '../../base/codec/index.ts'
 import type { RpcEventRecord, SerfMember } from '../../gossip/serf/index.ts'
 import { type RpcOptions, withRpc } from '../client/rpc.ts'
@@ -80,7 +80,7 @@ export function eventText(event: RpcEventRecord): string {
   if (event.kind !== 'user' && event.kind !== 'query')
     return `${printable(event.kind)} ${event.members.map(memberText).join('; ')}`
   const text = Buffer.from(event.payload).toString()
-  const payload = text === '' ? '' : ` payload=${JSON.stringify(text)}`
+  const payload = text === '' ? '' : ` payload=${quote(text)}`
   const coalesce = event.kind === 'user' ? ` coalesce=${event.coalesce}` : ''
   return `${event.kind} ${printable(event.name)} ltime=${event.ltime}${coalesce}${payload}`
 }

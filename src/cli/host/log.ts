@@ -1,10 +1,15 @@
 import pino from 'pino'
 import type { AgentConfig } from '../../config/index.ts'
-import { hideSecretsInJson, type Log, Quota, systemClock } from '../../base/tools/index.ts'
+import {
+  CONTROL_CHARACTERS,
+  hideSecretsInJson,
+  type Log,
+  Quota,
+  systemClock,
+} from '../../base/tools/index.ts'
 import type { LogLine } from '../../host/logs/index.ts'
 import { localIso } from '../output/local-time.ts'
 import type { LogOutput } from '../serf/console.ts'
-import { CONTROL_CHARACTERS } from '../output/table.ts'
 
 type Level = AgentConfig['log']['level']
 

@@ -1,3 +1,5 @@
+import { CONTROL_CHARACTERS } from '../../base/tools/index.ts'
+
 /** A longer cell does not widen its column. Otherwise one long sentence would make each row wrap. */
 const COLUMN_WIDTH_MAX = 60
 
@@ -20,9 +22,6 @@ export function formatTable(
     })
   return rows.map(row => formatRow(row).join('  ')).join('\n')
 }
-
-/** Characters that move the cursor, start a line, or change the direction of text. */
-export const CONTROL_CHARACTERS = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu
 
 /** Replaces control characters, because text of other members must not change the screen. */
 export function printable(text: string): string {

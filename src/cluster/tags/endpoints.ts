@@ -10,7 +10,7 @@
  *
  * If a member has both forms, only Muster's form is read. The plain tags are left to other software.
  */
-import { isMetadataAddress } from '../../base/tools/index.ts'
+import { isMetadataAddress, quote } from '../../base/tools/index.ts'
 import { isPlainBackend, isPoolName, poolsIn, poolTag, type Tags } from './tags.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 
@@ -143,13 +143,13 @@ export function isHostLocal(ip: string): boolean {
 /** Parses the value of a pool's tag. If a port is listed twice, the first one counts. */
 function readPool(pool: string, value: string): RangeReading {
   if (!isPoolName(pool))
-    return refuse(`pool name ${JSON.stringify(pool)} is not 1 to 48 letters, digits, - or _`)
+    return refuse(`pool name ${quote(pool)} is not 1 to 48 letters, digits, - or _`)
   const ranges: PortRange[] = []
   const refused: string[] = []
   for (const text of value === '' ? [] : value.split('+', ENDPOINTS_PER_MEMBER_MAX)) {
     const range = readRange(pool, text)
     if (range === undefined) {
-      refused.push(`pool ${pool}: ${JSON.stringify(text)} is not port[-port][*weight][!]`)
+      refused.push(`pool ${pool}: ${quote(text)} is not port[-port][*weight][!]`)
       continue
     }
     const listed = ranges.filter(
@@ -189,10 +189,9 @@ function readPlain(tags: Tags, plainPool: string): RangeReading {
   const pool = tags['pool'] ?? plainPool
   const port = tags['port'] === undefined ? PLAIN_PORT : readNumber(tags['port'])
   const weight = tags['weight'] === undefined ? undefined : readNumber(tags['weight'])
-  if (!isPoolName(pool))
-    return refuse(`tag pool=${JSON.stringify(pool)} is not 1 to 48 letters, digits, - or _`)
-  if (!isPort(port)) return refuse(`tag port=${JSON.stringify(tags['port'])} is not a port`)
-  if (!isWeight(weight)) return refuse(`tag weight=${JSON.stringify(tags['weight'])} is not 0 to 256`)
+  if (!isPoolName(pool)) return refuse(`tag pool=${quote(pool)} is not 1 to 48 letters, digits, - or _`)
+  if (!isPort(port)) return refuse(`tag port=${quote(tags['port'] ?? '')} is not a port`)
+  if (!isWeight(weight)) return refuse(`tag weight=${quote(tags['weight'] ?? '')} is not 0 to 256`)
   return { ranges: [{ pool, port, lastPort: port, weight, state: 'plain' }], refused: [] }
 }
 

@@ -1,5 +1,5 @@
 /** The client's side of RELP, rsyslog's protocol with confirmations. It does no I/O. */
-import { quoteLine } from '../../base/tools/index.ts'
+import { quote, quoteLine } from '../../base/tools/index.ts'
 
 const OFFERS = 'relp_version=0\nrelp_software=muster\ncommands=syslog'
 /** The most messages that can be on their way without an answer. */
@@ -104,5 +104,5 @@ export class RelpSession {
 
 function notRelp(text: string): RelpError {
   const start = text.slice(0, HEADER_LENGTH_MAX).replace(/[^ -~]/g, '.')
-  return new RelpError(`does not answer in RELP, but with ${JSON.stringify(start)}`)
+  return new RelpError(`does not answer in RELP, but with ${quote(start)}`)
 }

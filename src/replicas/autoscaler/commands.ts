@@ -3,7 +3,7 @@
  * log.
  */
 import { type Handlers, NotFoundError, RefusedError } from '../../cluster/api/index.ts'
-import { hintFor, messageOf, say, shell } from '../../base/tools/index.ts'
+import { hintFor, messageOf, quote, say, shell } from '../../base/tools/index.ts'
 import { poolsIn } from '../../cluster/tags/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
@@ -64,7 +64,7 @@ export function requireReplicas(
   throw new NotFoundError(
     exists
       ? say`${name} has no \`scale\`, so each host runs its own number of it. To share one number, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
-      : say`no host or balancer in the ring has \`scale\` for ${JSON.stringify(name)}${hintFor(name, names) || others}`,
+      : say`no host or balancer in the ring has \`scale\` for ${quote(name)}${hintFor(name, names) || others}`,
   )
 }
 

@@ -1,5 +1,5 @@
 import { connect, type Socket } from 'node:net'
-import type { Clock, Timer } from '../../../base/tools/index.ts'
+import { type Clock, quote, type Timer } from '../../../base/tools/index.ts'
 import { RuntimeSocketError, UnknownReplyError } from '../config/errors.ts'
 
 /** A session with one worker. Keep it short: after a reload, it still reaches the old worker. */
@@ -80,9 +80,7 @@ class SocketSession implements RuntimeSession {
 
   command(line: string, payload?: string): Promise<string> {
     if (!isSingleCommand(line, payload))
-      return Promise.reject(
-        new RuntimeSocketError(`not a single command: ${JSON.stringify(line.slice(0, 80))}`),
-      )
+      return Promise.reject(new RuntimeSocketError(`not a single command: ${quote(line.slice(0, 80))}`))
     if (this.#failure !== undefined) return Promise.reject(this.#failure())
     return new Promise((resolve, reject) => {
       this.#pending.push({ resolve, reject })

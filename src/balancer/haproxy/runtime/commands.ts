@@ -1,3 +1,4 @@
+import { quote } from '../../../base/tools/index.ts'
 import { UnknownReplyError } from '../config/errors.ts'
 import type { AttachmentCommand } from '../file/attachments.ts'
 import type { Admin, ObservedServer } from '../../pool/index.ts'
@@ -53,9 +54,7 @@ export function assertSuccess(command: RuntimeCommand, reply: string): void {
   const text = reply.replace(/^\[\d\]:\s*/, '').trim() // without the severity
   if (text === '' || SUCCESS[command.kind]?.test(text) === true) return
   const line = commandLine(command).slice(0, 200)
-  throw new UnknownReplyError(
-    `HAProxy answered ${JSON.stringify(text.slice(0, 200))} to ${JSON.stringify(line)}`,
-  )
+  throw new UnknownReplyError(`HAProxy answered ${quote(text.slice(0, 200))} to ${quote(line)}`)
 }
 
 /** Replies of HAProxy 2.6 and 3.x that mean success, besides an empty reply. */

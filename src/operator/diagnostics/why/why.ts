@@ -6,7 +6,7 @@ import {
   type ServerReport,
   type WhyReport,
 } from '../../../cluster/api/index.ts'
-import { formatAddress, hintFor, isAtLeast, parseHostPort } from '../../../base/tools/index.ts'
+import { formatAddress, hintFor, isAtLeast, parseHostPort, quote } from '../../../base/tools/index.ts'
 import { type Case, changesIn, lastProofOfExistence, makeCases, poolsOf } from '../alerts/cases.ts'
 import type { Facts } from '../alerts/facts.ts'
 import { type Alert, codeOf, fromRaised, makeAlert, sentenceOf } from '../alerts/alert.ts'
@@ -129,7 +129,7 @@ function notFoundMessage(
       .map(({ port }) => (port === undefined ? node : `${node}:${port}`)),
   )
   if (servers.length > 0)
-    return `${JSON.stringify(searchTerm)} runs on other hosts; ask for ${servers.slice(0, HINTS_MAX).join(' or ')}`
+    return `${quote(searchTerm)} runs on other hosts; ask for ${servers.slice(0, HINTS_MAX).join(' or ')}`
   const untold = raised().find(
     alert =>
       alert.code === 'containers-untold' ||
@@ -137,7 +137,7 @@ function notFoundMessage(
       alert.code === 'labels-unused',
   )
   if (untold !== undefined)
-    return `${JSON.stringify(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`
+    return `${quote(searchTerm)} is not known here, but it could be a new container: ${toSentence(untold)}`
   const pools = balancer?.status().pools ?? []
   const all = [
     ...serf.members(),
@@ -153,7 +153,7 @@ function notFoundMessage(
     ...(balancer?.titles().values() ?? []),
   ]
   const hint = hintFor(searchTerm, names) || '; muster status and muster members show all names'
-  return `nobody knows ${JSON.stringify(searchTerm)}: there is no member, server, pool, service, container, site or address with this name, and none in the event log${hint}`
+  return `nobody knows ${quote(searchTerm)}: there is no member, server, pool, service, container, site or address with this name, and none in the event log${hint}`
 }
 
 /** Shortens a receipt, the event log's record of a change in HAProxy. */
