@@ -234,15 +234,16 @@ test('a search goes on after pages without a match', async () => {
 })
 
 test('an empty access log says whether the template lacks the lines for it', async () => {
-  const emptyLog = (lacksAccessLog: boolean) => {
+  const emptyLog = (lacksAccessLog: boolean, period: { since?: string } = {}) => {
     const routes = {
       'GET /v1/logs': async () => ({ lines: [], next: '', more: false }),
       'GET /v1/status': async () => ({ balancer: { pools: [], lacksAccessLog } }),
     }
-    return toldBy(routes, socket => runLogs('access', { socket }))
+    return toldBy(routes, socket => runLogs('access', { socket, ...period }))
   }
   expect((await emptyLog(true)).stderr).toContain('your template has no lines for the access log')
   expect((await emptyLog(false)).stderr).toContain('no requests yet')
+  expect((await emptyLog(false, { since: '5m' })).stderr).toMatch(/in that time; .*access_log: false/)
 })
 
 test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {

@@ -36,6 +36,7 @@ test.concurrent('a server of a failed member stays out after a break, until an o
   await tier.signal('web-2-web', 'KILL')
   await app.exited
   await untilServer(balancer, 'web-2', 'failed-down')
+  expect(await tier.ask(balancer, 'drain', '--undo', 'web-2')).toContain('but web-2 ')
   tier.web('stranger', 2)
   await eventually(
     () => fetch(`http://${tier.ip(2)}:3000/`),

@@ -1,4 +1,4 @@
-import { parseDuration, shell, systemClock } from '../../base/tools/index.ts'
+import { parseDuration, poll, shell, systemClock } from '../../base/tools/index.ts'
 import { apiRequest, type DrainReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, type ReasonOptions, reasonParams, socketOf } from '../options/api-options.ts'
 import { drainsText, joinNames, progressText } from '../output/drain-text.ts'
@@ -48,6 +48,8 @@ export interface DrainOptions extends ApiOptions {
 
 /** The default of `--timeout`. It equals the default of a service's `stop.drain`. */
 const TIMEOUT_DEFAULT = '30s'
+/** The wait for a server's return after `--undo`. A balancer may first probe it, for up to a second. */
+const RETURN_WAIT = { pauseMs: 250, timeoutMs: 3_000 }
 
 /** Drains a server, undoes its drain, or lists the drains. */
 export async function runDrain(options: DrainOptions, server: string | undefined): Promise<void> {
@@ -94,10 +96,15 @@ async function undoDrain(options: DrainOptions, server: string | undefined): Pro
 
 /** Prints what is still wrong with a server. The end of a drain does not bring a dead host back. */
 async function warnIfUnwell(options: DrainOptions, server: string): Promise<void> {
-  const why = await apiRequest(socketOf(options), 'GET /v1/why', { what: server }).catch(
-    () => undefined,
-  )
-  if (why?.answer.level === 'error') printMessage(`but ${printable(why.answer.sentence)}`)
+  let fault: string | undefined
+  await poll(async () => {
+    const why = await apiRequest(socketOf(options), 'GET /v1/why', { what: server }).catch(
+      () => undefined,
+    )
+    fault = why?.answer.level === 'error' ? why.answer.sentence : undefined
+    return fault === undefined
+  }, RETURN_WAIT)
+  if (fault !== undefined) printMessage(`but ${printable(fault)}`)
 }
 
 async function drain(options: DrainOptions, server: string, params: ReasonOptions) {

@@ -65,7 +65,7 @@ const LINES_PER_WRITE = 1_000
  * printed first.
  */
 const HOLD_MS = 200
-const NO_REQUESTS = 'no requests yet; `balancer.access_log: false` switches the access log off'
+const ACCESS_LOG_HINT = '`balancer.access_log: false` switches the access log off'
 const NO_ACCESS_LOG =
   'your template has no lines for the access log: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
 
@@ -123,10 +123,10 @@ async function noLinesText(
   { grep, since }: LogsOptions,
 ): Promise<string> {
   if (grep !== undefined) return 'no line has this text'
-  const status = service === 'access' ? await apiRequest(socket, 'GET /v1/status') : undefined
-  if (status?.balancer?.lacksAccessLog === true) return NO_ACCESS_LOG
-  if (since !== undefined) return 'no lines in that time'
-  return service === 'access' ? NO_REQUESTS : 'no lines yet'
+  const when = since === undefined ? 'yet' : 'in that time'
+  if (service !== 'access') return `no lines ${when}`
+  const { balancer } = await apiRequest(socket, 'GET /v1/status')
+  return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : `no requests ${when}; ${ACCESS_LOG_HINT}`
 }
 
 function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {
