@@ -883,9 +883,11 @@ test('a server is blamed for errors only if it is worse than the others of its p
   expect(blamed(9)).toEqual(['web-1'])
 })
 
-test('after a kill by a signal, the alert names the log only if the service has said something about it', () => {
+test('after a kill by a signal, the alert names the log of the system, unless the service has printed the cause', () => {
   const killed = { restarts: 7, failure: 'killed by SIGABRT', failureCode: 'killed' } as const
-  expect(sentenceOf(firstAlert(service(killed, {})))).not.toContain('muster logs')
+  expect(sentenceOf(firstAlert(service(killed, {})))).toMatch(
+    /the system's log, on \S+: sudo journalctl -e$/,
+  )
   expect(sentenceOf(firstAlert(service({ ...killed, errorLine: 'heap limit' }, {})))).toContain(
     'muster logs',
   )

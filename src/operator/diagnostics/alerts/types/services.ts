@@ -182,8 +182,9 @@ function endedSentence(about: ServiceCase): string {
 /** Begins with the crash, even if the service runs again. "takes traffic" would read like good news. */
 function crashedSentence(about: ServiceCase, remark = ''): string {
   const { name, node } = about.service
-  const hint = isKilledSilently(about) ? '' : say`. To read its log: ${logCommand(about)}`
-  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${remark}${hint}`
+  const [, command] = crashAdvice(about)
+  const log = isKilledSilently(about) ? say`the system's log, on ${node}` : 'its log'
+  return say`service ${name} on ${node} ${restartText(about)}${ifKnown`; it ${trafficState(about)}`}${remark}. To read ${log}: ${command}`
 }
 
 function restartText(about: ServiceCase): string {
@@ -223,20 +224,19 @@ function crashCause({ name, service }: ServiceCase): string {
   )
 }
 
-/** After such an end, the log has only older lines, and their errors would mislead. */
+/**
+ * True if a signal has ended the service, and no line explains it. Older errors in its log would mislead.
+ * The system's log has the usual senders: the kernel, systemd, earlyoom and sudo.
+ */
 function isKilledSilently({ service }: ServiceCase): boolean {
   return service.failureCode === 'killed' && service.errorLine === undefined
 }
 
 function crashAdvice(about: ServiceCase): Advice {
   if (!isKilledSilently(about)) return readTheLog(about)
-  return [say`See whether the kernel has killed it, on ${about.service.node}.`, 'sudo dmesg']
+  return [say`Read the system's log, on ${about.service.node}.`, 'sudo journalctl -e']
 }
 
-function readTheLog(about: ServiceCase): Advice {
-  return ['Read the log.', logCommand(about)]
-}
-
-function logCommand({ service }: ServiceCase): string {
-  return shell`muster logs ${service.name} --everywhere`
+function readTheLog({ service }: ServiceCase): Advice {
+  return ['Read the log.', shell`muster logs ${service.name} --everywhere`]
 }
