@@ -48,7 +48,7 @@ test('every host says the same about the users, and notify tells the start and t
       () => tier.ask(agent, 'status'),
       text => wanted.test(text),
     )
-  const detail = String.raw`.*Pool api has no server in traffic.*\nIt began \d+ [sm] ago\.`
+  const detail = String.raw`.*Pool api has no server in traffic.*\nThe alert began \d+ [sm] ago\.`
   for (const agent of [lb, other, web])
     await untilStatus(agent, new RegExp(String.raw`^${summary} \(status: outage\)\n${detail}`))
   await expect(tier.ask(lb, 'doctor')).rejects.toThrow(/«pool api has no server.*» \(says lb-2\)/)

@@ -55,7 +55,7 @@ async function askForAddresses(socket: string): Promise<AgentStatus['addresses']
 function summaryText(summary: Summary): string {
   const { status, detail, sinceMs } = summary
   const isOver = status === 'ok' || sinceMs === undefined
-  const began = isOver ? '' : `It began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
+  const began = isOver ? '' : `The alert began ${formatAge(Math.max(0, Date.now() - sinceMs))} ago.`
   const lines = [`${summaryLine(summary)} (status: ${status})`, detail, began]
   return lines.filter(Boolean).map(printable).join('\n')
 }

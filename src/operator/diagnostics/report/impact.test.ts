@@ -16,7 +16,7 @@ import { makeAlert, nextStepOf } from '../alerts/alert.ts'
 import { alertsOf } from '../alerts/alerts.ts'
 import { sampleOf } from '../../../../test/support/sample-traffic.ts'
 import { ImpactTracker, NO_IMPACT } from './impact.ts'
-import { summaryWithoutTrouble } from './parts.ts'
+import { serversSummary } from './parts.ts'
 import { type NamedImpact, summaryOf } from './summary.ts'
 
 interface Traffic {
@@ -347,14 +347,14 @@ test('a drained host that is switched off is no outage', () => {
   const second = { facts, servers: { 'web-2': REFUSES } }
   expect(balancer().after(1, second)).toBe('ok: All is well.')
   expect(alertsOf(factsOf(second)).filter(({ level }) => level === 'error')).toEqual([])
-  expect(summaryWithoutTrouble([], factsOf(second))).toContain(
+  expect(serversSummary([], factsOf(second))).toContain(
     'web-2 is drained by anna@lb-1 (new disk) and is off.',
   )
 })
 
 test('the summary names a host that has left, as for a reboot', () => {
   const facts = factsOf({ facts: { members: [{ ...MEMBER, status: 'left' }] } })
-  expect(summaryWithoutTrouble([], facts)).toContain('traffic. web-2 has left the ring.')
+  expect(serversSummary([], facts)).toContain('traffic. web-2 has left the ring.')
 })
 
 test('a refused connection or a heard balancer rules out that this balancer is cut off', () => {

@@ -77,6 +77,7 @@ function ring() {
       for (const [position, notifier] of notifiers.entries())
         await notifier?.update({
           summary: { status, title: 'A title.', impact: '', detail: '' },
+          serversSummary: 'web-2 is drained on purpose.',
           alerts: nodes.flatMap(node => [
             ...alerts.map(id => alertFor(id, false, node)),
             ...inhibited.map(id => alertFor(id, true, node)),
@@ -238,6 +239,18 @@ test('a chat message says each thing once, and its hints work in the folder of t
   expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster site why web')
   // The summary of an outage can be about an earlier alert, so it is no repetition.
   expect(texts[1]).toMatch(/^lb-1: A title\.\ndisk\nResolved: web-2 crashed\./)
+})
+
+test('the message about an end says which servers are out on purpose, because a drain ends an alert, too', async () => {
+  const { start, stay, path } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-2'] })
+  await stay(all, 14)
+  const [begin = '', end = ''] = readFileSync(path, 'utf8').split('\n')
+  expect(begin).not.toContain('drained')
+  expect(JSON.parse(end).text).toBe(
+    'lb-1: Resolved: web-2 crashed.\nA title.\nweb-2 is drained on purpose.',
+  )
 })
 
 test('in the body of a mail, a command has no full stop, and works in the folder of the site', async () => {

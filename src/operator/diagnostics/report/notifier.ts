@@ -33,6 +33,11 @@ export interface Notified {
 /** The state of the ring in one second. */
 export interface NotifierInput {
   readonly summary: Summary
+  /**
+   * The text that says how many servers take traffic, and which are out on purpose. It follows the end of
+   * an alert, because a drain or a removal ends an alert, too, without bringing the host back.
+   */
+  readonly serversSummary: string
   /** The errors of all balancers, each with the balancer that has it. */
   readonly alerts: readonly ReportedAlert[]
   /** The balancers that have failed, or do not answer. */
@@ -166,7 +171,7 @@ export class Notifier {
     )
     await this.#send(
       command,
-      state.summary,
+      state,
       begun.map(({ alert }) => alert),
       ended,
     )
@@ -223,7 +228,7 @@ export class Notifier {
 
   async #send(
     command: string,
-    summary: Summary,
+    state: NotifierInput,
     begun: readonly SharedAlert[],
     ended: Notified['alerts'],
   ): Promise<void> {
@@ -231,7 +236,7 @@ export class Notifier {
     const before = this.#notified?.alerts ?? []
     const kept = before.filter(alert => !ended.includes(alert))
     const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
-    const words = wordsOf(summary, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
+    const words = wordsOf(state, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
     const forReader = (text: string) => (this.#deps.isSite() ? withSiteHints(text, {}) : text)
     const message = {
       ...words,
@@ -284,7 +289,7 @@ function statusOf(alerts: Notified['alerts']): Status {
  * body of a mail. `text` is for a chat, and says each thing once.
  */
 function wordsOf(
-  summary: Summary,
+  { summary, serversSummary }: NotifierInput,
   status: Status,
   begun: readonly SharedAlert[],
   ended: Notified['alerts'],
@@ -312,7 +317,8 @@ function wordsOf(
       : limited(withoutQuoted(begun.map(({ sentence }) => sentence)))
   // A sentence can end with a command that people copy, so nothing follows it on its line.
   const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join('\n')
-  const detail = joined(...details, line !== over && over)
+  const servers = over && serversSummary
+  const detail = joined(...details, line !== over && over, servers)
   // The sentence of an alert says all that its title says.
   const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
   return {
@@ -320,7 +326,7 @@ function wordsOf(
     text:
       first === undefined || hasOtherTitle
         ? joined(line, detail)
-        : joined(...details, summary.impact, over),
+        : joined(...details, summary.impact, over, servers),
     summary: line,
     detail,
     firing: begun.map(({ id, code, subject, title }) => ({ id, code, subject, title })),

@@ -220,8 +220,8 @@ export function remainingServers(pools: readonly ReportPool[], id: string | unde
   return `${subject} ${names.length === 1 ? 'carries' : 'carry'} the traffic.`
 }
 
-/** Returns the summary's detail for the status `ok`, such as `3 of 3 servers take traffic.` */
-export function summaryWithoutTrouble(pools: readonly ReportPool[], facts: Facts): string {
+/** Counts the servers in traffic, and names those that are out on purpose: `2 of 3 servers take traffic. web-2 is…` */
+export function serversSummary(pools: readonly ReportPool[], facts: Facts): string {
   const servers = pools.flatMap(pool => pool.servers).filter(({ isBackup }) => !isBackup)
   if (servers.length === 0 && pools.length > 0) return 'No server is wanted now.'
   const ready = servers.filter(({ state }) => state === 'ready').length

@@ -118,6 +118,7 @@ export class Reporter {
   #shared: readonly SharedAlert[] = []
   /** The balancers that had failed or did not answer in the last pass. */
   #unheard: readonly string[] = []
+  #serversSummary = ''
   readonly #listeners: Listeners<ReportEvent>
   #own: BalancerImpact = NO_IMPACT
   #moment: ReportMoment | undefined
@@ -353,6 +354,7 @@ export class Reporter {
     const all = [own, ...others]
     void this.#notifier.update({
       summary: this.#now().report.summary,
+      serversSummary: this.#serversSummary,
       alerts: all.flatMap(reportedBy),
       unheard: this.#unheard,
       hasFailedLast: all.some(({ hasFailedLast }) => hasFailedLast),
@@ -509,7 +511,8 @@ export class Reporter {
       firing.alerts.find(isNamed)
     const server = alert && parts.serverOf(alert)
     const remaining = alert?.code === 'pool-empty' ? '' : parts.remainingServers(pools, server)
-    const servers = summary.status === 'ok' ? parts.summaryWithoutTrouble(pools, facts) : remaining
+    this.#serversSummary = parts.serversSummary(pools, facts)
+    const servers = summary.status === 'ok' ? this.#serversSummary : remaining
     const others = firing.groupsOf(firing.alerts.filter(other => !isNamed(other)))
     const emptyPools = new Set(
       alerts
