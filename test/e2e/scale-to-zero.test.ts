@@ -20,6 +20,18 @@ test('with min: 0 a request starts the first replica, which stops when nobody co
   expect((await fetch(tier.site, { method: 'POST', body: 'x' })).status).toBe(200)
 })
 
+test('a request for a sleeping pool is answered, although the agent of the balancer is just being replaced', {
+  tags: 'long',
+}, async () => {
+  await using tier = await Tier.open()
+  const { balancer } = await startSleeping(tier, LONG_TIMEOUTS)
+  await tier.signal('lb', 'USR2')
+  await balancer.process.exited
+  const answers = ['GET', 'POST'].map(method => fetch(tier.site, { method }))
+  tier.startAgain('lb', 1)
+  expect((await Promise.all(answers)).map(({ status }) => status)).toEqual([200, 200])
+})
+
 test('no request is lost that comes while the last replica stops', { tags: 'long' }, async () => {
   await using tier = await Tier.open()
   const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS)

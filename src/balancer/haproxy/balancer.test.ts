@@ -529,7 +529,7 @@ test('a stopped HAProxy leaves no sockets behind', async () => {
     const names = await readdir(config.runDir, { recursive: true }) // also follows the link into the chroot
     return [...new Set(names.map(name => basename(name)))].filter(name => name.endsWith('.sock'))
   }
-  expect(await sockets()).toHaveLength(3) // HAProxy's two, and the queue of its pool
+  expect(await sockets()).toHaveLength(4) // HAProxy's two, its tarpit, and the queue
   await balancer.stop({ keepHaproxy: false })
   expect(await sockets()).toEqual([])
 })

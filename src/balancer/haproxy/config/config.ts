@@ -243,6 +243,7 @@ export function socketPaths({ runDir }: Pick<BalancerConfig, 'runDir'>) {
     admin: `${runDir}/haproxy.sock`,
     master: `${runDir}/haproxy-master.sock`,
     peers: `${workerSocketDirectory({ runDir })}/haproxy-peers.sock`,
+    tarpit: `${workerSocketDirectory({ runDir })}/tarpit.sock`,
   }
 }
 

@@ -42,7 +42,7 @@ const TIMEOUT_MS = 2_000
 const RECREATE_SPACING_MS = 3_000
 const OLD_WORKERS_SPACING_MS = 5_000
 
-export type Paths = Readonly<Record<'config' | 'admin' | 'master' | 'peers', string>>
+export type Paths = Readonly<Record<'config' | 'admin' | 'master' | 'peers' | 'tarpit', string>>
 
 /** Controls HAProxy by its file, sockets and reloads. Only one caller may use it at a time. */
 export class HaproxyControl {
@@ -311,8 +311,8 @@ export class HaproxyControl {
 
   /** Deletes the socket files, which HAProxy leaves when it ends. @throws the system's error */
   async removeSockets(): Promise<void> {
-    const { admin, master, peers } = this.#paths
-    await Promise.all([admin, master, peers].map(path => rm(path, { force: true })))
+    const { admin, master, peers, tarpit } = this.#paths
+    await Promise.all([admin, master, peers, tarpit].map(path => rm(path, { force: true })))
   }
 
   /** Finds out which worker serves, and what it has loaded. Call it when HAProxy runs. */

@@ -281,15 +281,44 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test('while no agent runs, requests do not wait but get a 503 at once', async () => {
+test('requests go on waiting while the agent is replaced, and each runs once', async () => {
+  const port = freshPort()
+  const site = { host: IP, port }
+  const { start } = await rig({
+    frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
+    pools: poolsOf({ web: LONG_TIMEOUTS }),
+  })
+  const { server, executed } = await ledgerServer('127.0.182.39')
+  const askBoth = (path: string) => [
+    ask(site, { path }),
+    ask(site, { path, method: 'POST', body: 'x'.repeat(10_000) }),
+  ]
+  const first = await start()
+  const before = askBoth('/before')
+  await until(() => first.status().pools[0]?.waiting === 2)
+  await first.stop({ keepHaproxy: true })
+  const answers = Promise.all([...before, ...askBoth('/between')])
+  const second = await start()
+  second.setServers([server])
+  expect((await answers).map(({ status }) => status)).toEqual([200, 200, 200, 200])
+  expect(executed.toSorted()).toEqual([
+    'GET /before 0',
+    'GET /between 0',
+    'POST /before 10000',
+    'POST /between 10000',
+  ])
+})
+
+test('if neither an agent nor a server comes, requests get a 503', async () => {
   const port = freshPort()
   const { start } = await rig({
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
   })
   const balancer = await start()
   await balancer.stop({ keepHaproxy: true })
-  expect(await ask({ host: IP, port })).toMatchObject({ status: 503, retryAfter: '1' })
-  expect(await ask({ host: IP, port }, { method: 'POST', body: 'x' })).toMatchObject({ status: 503 })
+  const answers = [{}, { method: 'POST', body: 'x' }].map(asked => ask({ host: IP, port }, asked))
+  for (const answer of await Promise.all(answers))
+    expect(answer).toMatchObject({ status: 503, retryAfter: '1' })
 })
 
 /** Requests may wait longer than by default, because a busy machine needs seconds for a reload. */
@@ -409,6 +438,7 @@ async function queueFor(served: () => Promise<ServingPools>) {
   const pool: QueuedPool = {
     name: 'web',
     path: join(directory, 'web.sock'),
+    tarpitPath: join(directory, 'tarpit.sock'),
     owner: undefined,
     waitMsMax: 10_000,
     answerMsMax: 29_500,

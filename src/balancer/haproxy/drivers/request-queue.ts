@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { chmod, chown, rename, rm, stat } from 'node:fs/promises'
+import { chmod, chown, rename, rm, stat, symlink } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import {
   type Clock,
@@ -15,6 +15,7 @@ import {
   type BalancerConfig,
   queuePath,
   REPEATABLE_BYTES_MAX,
+  socketPaths,
   speaksPlainHttp,
   type WorkerUser,
 } from '../config/config.ts'
@@ -25,6 +26,8 @@ export interface QueuedPool {
   readonly name: string
   /** The unix socket of the pool's `backup` server in HAProxy. */
   readonly path: string
+  /** The socket of HAProxy's tarpit, where requests wait between two agents. */
+  readonly tarpitPath: string
   /** The socket's owner, if it is not the agent's user. */
   readonly owner: WorkerUser | undefined
   readonly waitMsMax: number
@@ -54,7 +57,8 @@ export function queuedPools(config: BalancerConfig): QueuedPool[] {
       : undefined
     const answerMsMax = Math.max(hold.time, timeouts.server - BUSY_MS)
     const limits = { waitMsMax: hold.time, answerMsMax, requestsMax: hold.requests, forwardLimits }
-    return [{ name, path: queuePath(config, name), owner: config.workerUser, ...limits }]
+    const paths = { path: queuePath(config, name), tarpitPath: socketPaths(config).tarpit }
+    return [{ name, ...paths, owner: config.workerUser, ...limits }]
   })
 }
 
@@ -202,10 +206,15 @@ export class RequestQueue {
     for (const pool of pools) await this.#open(pool)
   }
 
-  /** Sends waiting requests back to HAProxy, which repeats them while it has attempts left. */
+  /** Sends waiting requests back to HAProxy. If HAProxy runs on, they wait in its tarpit for the next agent. */
   async stop(): Promise<void> {
     this.#isStopped = true
     this.#timer?.cancel()
+    for (const listener of this.#listeners.values())
+      await listener.linkToTarpit().catch((failure: unknown) => {
+        const fields = { pool: listener.pool.name, error: messageOf(failure) }
+        this.#deps.log.warn(fields, 'requests cannot wait for a server until the next agent runs')
+      })
     await this.setPools([])
   }
 
@@ -378,19 +387,30 @@ class Listener {
     }
   }
 
+  /** Replaces the socket by a link to HAProxy's tarpit, without a gap. Does nothing if there is no tarpit. */
+  async linkToTarpit(): Promise<void> {
+    const { path, tarpitPath } = this.pool
+    if ((await inodeOf(tarpitPath)) === undefined || !(await this.#ownsPath())) return
+    await symlink(tarpitPath, `${path}.new`)
+    await rename(`${path}.new`, path)
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     for (const held of this.waiting) this.#answer(held, 425) // HAProxy sends it again
     const closed = new Promise<void>(resolve => this.#server.close(() => resolve()))
-    const file = await stat(this.pool.path).catch(() => undefined)
-    // The next agent may already have its own socket there.
-    if (file !== undefined && file.ino === this.#inode) await rm(this.pool.path, { force: true })
+    if (await this.#ownsPath()) await rm(this.pool.path, { force: true })
     this.#server.closeIdleConnections()
     // Forwarded requests still need their server's answer.
     const timeoutMs = this.#forwardingCount > 0 ? 2_000 : 100
     await Promise.race([closed, sleep(this.#clock, timeoutMs)])
     this.#server.closeAllConnections()
     await closed
+  }
+
+  /** False if the path leads to the tarpit, or to the socket of the next agent. */
+  async #ownsPath(): Promise<boolean> {
+    return this.#inode !== undefined && (await inodeOf(this.pool.path)) === this.#inode
   }
 
   #receive(request: IncomingMessage, response: ServerResponse): void {
@@ -469,6 +489,10 @@ class Listener {
     )
     response.end(body)
   }
+}
+
+async function inodeOf(path: string): Promise<number | undefined> {
+  return (await stat(path).catch(() => undefined))?.ino
 }
 
 /**

@@ -28,6 +28,7 @@ import { attemptExpression } from './lua.ts'
  * The request queue: the last server of each HTTP pool is a socket of the agent. Requests
  * wait there while no other server is up. When one is up again, the queue answers 425, and
  * HAProxy sends the request to that server.
+ * - An agent that hands over links that socket to the frontend `muster-tarpit` (`tarpitLines`).
  * - `non-stick` keeps the queue out of stick tables.
  * - HAProxy can repeat only requests that are completely in its buffer, so it reads small ones first.
  * - A larger request, or one of unknown length, waits in HAProxy before it is read (`muster_wait`).
@@ -88,6 +89,10 @@ defaults
 {{/each}}
 
 {{#each settings.tableLines}}
+{{this}}
+{{/each}}
+
+{{#each settings.tarpitLines}}
 {{this}}
 {{/each}}
 

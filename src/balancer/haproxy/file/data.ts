@@ -107,6 +107,8 @@ export function templateData(
       luaLines: luaLines(config),
       /** Sections with the stick tables of `limitLines`. */
       tableLines: TABLE_LINES,
+      /** The section in which requests wait while the agent is replaced. */
+      tarpitLines: tarpitLines(config, maxconn),
       hasStickTables: pools.some(({ stickOn }) => stickOn !== null),
       /** Lines for the end of `global`. Tables with `peers muster` survive reloads, and all balancers share them. */
       peersLines: peersLines(config),
@@ -254,6 +256,24 @@ function pathTests(path: string): string[] {
   if (!/[*$]$/.test(path)) return [`path -m str ${path}`, `path -m beg ${path}/`]
   const test = `-m ${path.endsWith('*') ? 'beg' : 'str'} ${path.slice(0, -1)}`
   return [`path ${test}`, `path,url_dec,regsub(/+,/,g) ${test}`]
+}
+
+/**
+ * Returns the frontend that stands in for the request queue between two agents. It answers 425 after a
+ * pause, so HAProxy's `retries` last for 7.5 s. Without it, HAProxy would use them up in a millisecond.
+ * Its connections count for `maxconn`, so it has a limit that leaves room for the pools that work.
+ */
+function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
+  const owner = config.workerUser === undefined ? '' : ' user haproxy'
+  return [
+    'frontend muster-tarpit',
+    `    bind unix@${socketPaths(config).tarpit} mode 600${owner}`,
+    `    maxconn ${Math.ceil(maxconn / 10)}`,
+    '    mode http',
+    '    timeout tarpit 250ms',
+    '    http-request set-log-level silent',
+    '    http-request tarpit status 425 content-type text/plain string - hdr x-muster-queue 0',
+  ]
 }
 
 function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {

@@ -98,7 +98,7 @@ test('each address of a frontend has its own bind line and parameters', async ()
     (await compileTemplate(source, 'slots', two))(templateData(two, [], new Map(), 1))
       .split('\n')
       .map(line => line.trim())
-      .filter(line => line.startsWith('bind '))
+      .filter(line => line.startsWith('bind :'))
   expect(await render(BUILT_IN_TEMPLATES.slots)).toEqual(['bind :80', 'bind :443 ssl crt /x.pem'])
   expect(
     await render('{{#each frontends}}{{#each binds}}bind {{this}}\n{{/each}}{{/each}}'),
