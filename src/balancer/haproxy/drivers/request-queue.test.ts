@@ -281,32 +281,28 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test('requests go on waiting while the agent is replaced, and each runs once', async () => {
+test('many requests go on waiting while the agent is replaced, and each runs once', async () => {
   const port = freshPort()
-  const site = { host: IP, port }
   const { start } = await rig({
+    max_connections: 2_000,
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),
     pools: poolsOf({ web: LONG_TIMEOUTS }),
   })
   const { server, executed } = await ledgerServer('127.0.182.39')
-  const askBoth = (path: string) => [
-    ask(site, { path }),
-    ask(site, { path, method: 'POST', body: 'x'.repeat(10_000) }),
-  ]
+  const askMany = (when: string, length: number) =>
+    Array.from({ length }, (_, nth) => {
+      const post = nth % 2 === 1 && { method: 'POST', body: 'x'.repeat(10_000) }
+      return ask({ host: IP, port }, { path: `/${when}/${nth}`, ...post })
+    })
   const first = await start()
-  const before = askBoth('/before')
-  await until(() => first.status().pools[0]?.waiting === 2)
+  const before = askMany('before', 800)
+  await until(() => first.status().pools[0]?.waiting === 800)
   await first.stop({ keepHaproxy: true })
-  const answers = Promise.all([...before, ...askBoth('/between')])
+  const answers = Promise.all([...before, ...askMany('between', 2)])
   const second = await start()
   second.setServers([server])
-  expect((await answers).map(({ status }) => status)).toEqual([200, 200, 200, 200])
-  expect(executed.toSorted()).toEqual([
-    'GET /before 0',
-    'GET /between 0',
-    'POST /before 10000',
-    'POST /between 10000',
-  ])
+  expect((await answers).filter(({ status }) => status !== 200)).toEqual([])
+  expect([executed.length, new Set(executed).size]).toEqual([802, 802])
 })
 
 test('if neither an agent nor a server comes, requests get a 503', async () => {

@@ -240,12 +240,12 @@ export function nameIn(title: string): string {
 }
 
 /**
- * Finds out whether clients can connect, that is, whether a frontend has a `bind` line.
+ * Finds out whether clients can connect, that is, whether a frontend for them has a `bind` line.
  * @returns `always`: in every case. `conditional`: only if certain conditions (`.if`) are true
  */
 export function bindStatus(structure: Structure): 'always' | 'conditional' | 'never' {
   const keywords = structure.flatMap(({ title, lines }) => {
-    const isFrontend = /^(frontend|listen) /.test(title) && !lines.includes('disabled')
+    const isFrontend = FRONTEND_FOR_CLIENTS.test(title) && !lines.includes('disabled')
     return lines
       .map(line => line.split(' ', 1)[0] ?? '')
       .filter(keyword => CONDITIONS.has(keyword) || (isFrontend && keyword === 'bind'))
@@ -260,6 +260,7 @@ export function bindStatus(structure: Structure): 'always' | 'conditional' | 'ne
   return unconditional.includes('bind') ? 'always' : 'conditional'
 }
 
+const FRONTEND_FOR_CLIENTS = /^(?:frontend|listen) (?!muster-(?:stats|tarpit)$)/
 const CONDITIONS = new Set(['.if', '.elif', '.else', '.endif'])
 const INNERMOST_IF = /\.if((?: (?!\.if|\.endif)\S+)*) \.endif/
 

@@ -260,8 +260,9 @@ function pathTests(path: string): string[] {
 
 /**
  * Returns the frontend that stands in for the request queue between two agents. It answers 425 after a
- * pause, so HAProxy's `retries` last for 7.5 s. Without it, HAProxy would use them up in a millisecond.
- * Its connections count for `maxconn`, so it has a limit that leaves room for the pools that work.
+ * pause, so HAProxy's `retries` last for at least 7.5 s. Without it, HAProxy would use them up at once.
+ * The stopping agent returns all its requests together, so the backlog must be large. But a request needs
+ * a second connection here. If waiting requests had all of `maxconn`, the tarpit could accept none.
  */
 function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
   const owner = config.workerUser === undefined ? '' : ' user haproxy'
@@ -269,6 +270,7 @@ function tarpitLines(config: BalancerConfig, maxconn: number): string[] {
     'frontend muster-tarpit',
     `    bind unix@${socketPaths(config).tarpit} mode 600${owner}`,
     `    maxconn ${Math.ceil(maxconn / 10)}`,
+    `    backlog ${Math.ceil(maxconn / 2)}`,
     '    mode http',
     '    timeout tarpit 250ms',
     '    http-request set-log-level silent',

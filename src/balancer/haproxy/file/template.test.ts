@@ -169,6 +169,7 @@ test('a template that renders no bind line is refused, because HAProxy would clo
     '',
     'frontend x\n# bind :80\n',
     'peers p\n bind :10000\n',
+    'frontend muster-stats\n bind :1936\nfrontend muster-tarpit\n bind unix@/x\n',
     'frontend x\n disabled\n bind :80\n',
   ]
   for (const rest of deaf)
