@@ -61,6 +61,7 @@ export function eventLines(event: DeployEvent, { service, releaseHost }: DeployR
       return [`restarting ${printable(service)} on ${joinNames(event.hosts)}`]
     case 'hosts-begun':
     case 'judged':
+    case 'not-tried':
     case 'going-back':
       return []
     case 'host-progress':

@@ -232,6 +232,10 @@ function printEvent(
           : counts,
       )
     }
+    case 'not-tried':
+      return terminal.say(
+        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster deploy --back`,
+      )
     case 'going-back':
       return terminal.say('going back')
     case 'release-begun':

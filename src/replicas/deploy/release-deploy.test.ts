@@ -1,11 +1,12 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
+import type { DeployEvent } from '../../cluster/api/index.ts'
 import { DeployRecord } from './record.ts'
 import { ReleaseDeploy } from './release-deploy.ts'
 
 /** @param running for each host, the services of which it runs a replica */
-async function watchedHosts(running: Record<string, string[]>): Promise<string[]> {
+async function eventsOf(running: Record<string, string[]>): Promise<DeployEvent[]> {
   const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
   const state = { id: 'id', service: 'shop', user: 'ann', since: '', hasRelease: false }
   const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [], pools: [] })
@@ -16,8 +17,8 @@ async function watchedHosts(running: Record<string, string[]>): Promise<string[]
       ? { services }
       : { service, state: 'done', why: { code }, output: [] }
   }
-  const watched: string[] = []
-  record.add = event => void (event.code === 'host-watched' && watched.push(event.node))
+  const events: DeployEvent[] = []
+  record.add = event => void events.push(event)
   const request = { id: 'id', application: 'shop', number: 1, hosts, skipsRelease: true }
   void new ReleaseDeploy(request, { number: 1, release: 'release' } as never, {
     node: 'a',
@@ -31,8 +32,19 @@ async function watchedHosts(running: Record<string, string[]>): Promise<string[]
   }).run()
   for (; record.state.end === undefined; clock.step(3_600_000)) await setImmediate()
   expect(record.state.end).toBe('done')
-  return watched
+  return events
 }
+
+async function watchedHosts(running: Record<string, string[]>): Promise<string[]> {
+  return (await eventsOf(running)).flatMap(event => (event.code === 'host-watched' ? event.node : []))
+}
+
+test('a deploy names each service of which no replica has tried the release', async () => {
+  const events = await eventsOf({ a: [], b: ['web'] })
+  expect(events.filter(({ code }) => code === 'not-tried')).toEqual([
+    { code: 'not-tried', service: 'api' },
+  ])
+})
 
 test('each server is watched on the first host that runs it', async () => {
   expect(await watchedHosts({ a: ['web', 'api'], b: ['web', 'api'] })).toEqual(['a'])

@@ -114,7 +114,7 @@ export class ReleaseDeploy {
 
   /** Resolves when this host has saved that the deploy is complete. From then on there is no way back. */
   async #try(): Promise<void> {
-    const { node, record } = this.#deps
+    const { node } = this.#deps
     for (const host of this.#hosts) await this.#open(host)
     await this.#advance(this.#hosts, 'prepared')
     await this.#migrate()
@@ -130,14 +130,29 @@ export class ReleaseDeploy {
     await Promise.all(this.#hosts.map(host => this.#waitFor(host, changedOn(host))))
     await this.#countErrors()
     this.#signal.throwIfAborted()
-    const counts = [...this.#rates.values()].map(({ fresh }) => fresh)
-    if (counts.length > 0)
+    this.#recordEvidence()
+    await this.#ask(node, 'complete', Number.POSITIVE_INFINITY)
+  }
+
+  /** Records how many requests have tested the release, and which services have not run at all. */
+  #recordEvidence(): void {
+    const { record } = this.#deps
+    const pools = new Map(
+      this.#hosts.flatMap(host => changedOn(host)).map(({ name, pool }) => [name, pool]),
+    )
+    const counts = new Set<ErrorRates['fresh']>()
+    for (const [service, pool = ''] of pools) {
+      const fresh = this.#rates.get(pool)?.fresh
+      if (!this.#seenRunning.has(service) && !fresh?.requests)
+        record.add({ code: 'not-tried', service })
+      else if (fresh !== undefined) counts.add(fresh)
+    }
+    if (counts.size > 0)
       record.add({
         code: 'judged',
-        requests: sumOf(counts, 'requests'),
-        errors: sumOf(counts, 'errors'),
+        requests: sumOf([...counts], 'requests'),
+        errors: sumOf([...counts], 'errors'),
       })
-    await this.#ask(node, 'complete', Number.POSITIVE_INFINITY)
   }
 
   async #open(host: Host): Promise<void> {

@@ -102,6 +102,7 @@ export const DeployEvent = z
     z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
     z.object({ code: z.literal('host-ended'), host: HostOutcome }),
     z.object({ code: z.literal('judged'), requests: integer, errors: integer }),
+    z.object({ code: z.literal('not-tried'), service: text }),
     z.object({ code: z.literal('going-back') }),
   ])
   .describe('A step of a deploy.')
