@@ -243,7 +243,9 @@ test('an empty access log says whether the template lacks the lines for it', asy
   }
   expect((await emptyLog(true)).stderr).toContain('your template has no lines for the access log')
   expect((await emptyLog(false)).stderr).toContain('no requests yet')
-  expect((await emptyLog(false, { since: '5m' })).stderr).toMatch(/in that time; .*access_log: false/)
+  expect((await emptyLog(false, { since: '5m' })).stderr).toMatch(
+    /in that time; .*access_log` is false/,
+  )
 })
 
 test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {

@@ -176,7 +176,9 @@ test('a host that freezes during a deploy gets no requests afterwards, until its
   })
   expect(await tier.ask(frozen, 'members')).toMatch(/host-3.*scale\.web=\w*O/)
 
-  expect(await tier.ask(frozen, 'restart', 'web')).toContain('web: no replica runs on this host now')
+  expect(await tier.ask(frozen, 'restart', 'web')).toMatch(
+    /web: no replica runs on this host now.*\n.*nothing was restarted/,
+  )
   await until(async () => (await askMany(tier.site)).includes('host-3-v2'))
   await ring.untilServing(3)
 })

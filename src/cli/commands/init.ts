@@ -27,7 +27,7 @@ import {
   printJson,
   printMessage,
 } from '../output/output.ts'
-import { waitAndReport } from './restart.ts'
+import { areReady, waitAndReport } from './restart.ts'
 import { startUnit } from '../host/systemd.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { printable } from '../output/table.ts'
@@ -186,7 +186,8 @@ async function reportStart({ run, scale, hasBalancer }: Setup): Promise<boolean>
   await waitForStart(socketOf({}), hasBalancer)
   printMessage('the agent is up')
   const isReady =
-    run === undefined || (await (scale === undefined ? waitAndReport({}, ['web']) : reportReplicas()))
+    run === undefined ||
+    (scale === undefined ? areReady(await waitAndReport({}, ['web'])) : await reportReplicas())
   if (!hasBalancer) printMessage('the ring has no balancer yet')
   if (!isReady) printMessage(await repairText())
   return isReady
@@ -212,7 +213,7 @@ async function reportReplicas(): Promise<boolean> {
   const { services } = await apiRequest(socket, 'GET /v1/status')
   const hasReplica = services.some(({ pool }) => pool !== undefined)
   // The wait for a replica of this host also says why it does not get ready.
-  if (end !== 'done' && hasReplica && !signal.aborted && !(await waitAndReport({}, ['web'])))
+  if (end !== 'done' && hasReplica && !signal.aborted && !areReady(await waitAndReport({}, ['web'])))
     return false
   const now = (await apiRequest(socket, 'GET /v1/scale', { service: 'web' })).scale[0]
   if (now !== undefined) printMessage(scaleTextWithAlerts(now))

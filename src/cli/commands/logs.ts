@@ -65,7 +65,7 @@ const LINES_PER_WRITE = 1_000
  * printed first.
  */
 const HOLD_MS = 200
-const ACCESS_LOG_HINT = '`balancer.access_log: false` switches the access log off'
+const ACCESS_LOG_HINT = 'none are logged if `balancer.access_log` is false'
 const NO_ACCESS_LOG =
   'your template has no lines for the access log: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
 

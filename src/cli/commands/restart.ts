@@ -58,6 +58,8 @@ export interface RestartOptions extends ApiOptions {
   readonly wait: boolean
 }
 
+const OTHER_HOSTS_HINT = 'If other hosts run it, add --on HOST or --everywhere'
+
 /** Replaces the running instances of a service, here, on another host, or on all hosts that run it. */
 export async function runRestart(options: RestartOptions, service: string): Promise<void> {
   if ([options.on, options.everywhere, options.stop].filter(given => given !== undefined).length > 1)
@@ -103,13 +105,16 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     user: userName(),
   }).catch((failure: unknown) => {
     if (!(failure instanceof NotFoundError) || options.on !== undefined) throw failure
-    throw new NotFoundError(`${failure.message}. If other hosts run it, add --on HOST or --everywhere`)
+    throw new NotFoundError(`${failure.message}. ${OTHER_HOSTS_HINT}`)
   })
   if (begun.stopsFirst === true) printMessage(stopsFirstText(options.on ?? service))
   if (options.release === undefined && instances.some(({ hasRelease }) => hasRelease))
     printReleaseLeftOut(service)
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
-  if (await waitAndReport(options, [service], host)) return
+  const outcomes = await waitAndReport(options, [service], host)
+  if (options.on === undefined && outcomes.some(({ why }) => why.code === 'rollout-no-replica'))
+    printMessage(`nothing was restarted. ${OTHER_HOSTS_HINT}`)
+  if (areReady(outcomes)) return
   await warnIfPoolIsEmpty(
     socket,
     instances.flatMap(({ pool }) => pool ?? []),
@@ -129,13 +134,12 @@ function watchMsOf({ watchFor }: RestartOptions): number | undefined {
 /**
  * Waits until each service is ready, and prints the outcome. If a service fails, the exit status is 1.
  * @param host the host that runs the services. Default: this host
- * @returns true if all services are ready
  */
 export async function waitAndReport(
   options: ApiOptions,
   services: readonly string[],
   host: { readonly node?: string } = {},
-): Promise<boolean> {
+): Promise<readonly RolloutOutcome[]> {
   const signal = interruptSignal()
   const outcomes: RolloutOutcome[] = []
   for (const service of services) {
@@ -150,7 +154,10 @@ export async function waitAndReport(
   }
   if (formatOf(options) === 'json') printJson({ services: outcomes })
   if (signal.aborted) printMessage('interrupted; the restart goes on: muster status shows it')
-  const areReady = outcomes.every(({ state }) => state === 'done')
-  if (!areReady) process.exitCode = EXIT.failed
-  return areReady
+  if (!areReady(outcomes)) process.exitCode = EXIT.failed
+  return outcomes
+}
+
+export function areReady(outcomes: readonly RolloutOutcome[]): boolean {
+  return outcomes.every(({ state }) => state === 'done')
 }
