@@ -352,6 +352,18 @@ test('a drained host that is switched off is no outage', () => {
   )
 })
 
+test('the summary says why a server takes no traffic during a deploy', () => {
+  const server = { id: '', needsLook: false, note: '' }
+  const servers = [
+    { ...server, name: 'web-1', state: 'ready' },
+    { ...server, name: 'web-2:2001', state: 'draining' },
+    { ...server, name: 'web-2:2002', state: 'out', note: 'starting' },
+  ] as const
+  expect(serversSummary([{ name: 'web', title: 'web', servers }], factsOf({}))).toBe(
+    '1 of 3 servers takes traffic. web-2:2001 is draining. web-2:2002 is starting.',
+  )
+})
+
 test('the summary names a host that has left, as for a reboot', () => {
   const facts = factsOf({ facts: { members: [{ ...MEMBER, status: 'left' }] } })
   expect(serversSummary([], facts)).toContain('traffic. web-2 has left the ring.')

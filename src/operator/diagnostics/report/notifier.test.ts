@@ -15,6 +15,7 @@ interface Second {
   readonly nodes?: readonly string[]
   readonly unheard?: readonly string[]
   readonly status?: Status
+  readonly summary?: { readonly title: string; readonly detail: string }
   readonly hasFailedLast?: boolean
   /** True if the balancers do not hear each other. */
   readonly isSplit?: boolean
@@ -76,7 +77,7 @@ function ring() {
       clock.advance(1_000)
       for (const [position, notifier] of notifiers.entries())
         await notifier?.update({
-          summary: { status, title: 'A title.', impact: '', detail: '' },
+          summary: { status, title: 'A title.', impact: '', detail: '', ...second.summary },
           serversSummary: 'web-2 is drained on purpose.',
           alerts: nodes.flatMap(node => [
             ...alerts.map(id => alertFor(id, false, node)),
@@ -245,12 +246,21 @@ test('the message about an end says which servers are out on purpose, because a 
   const { start, stay, path } = ring()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-2'] })
-  await stay(all, 14)
+  await stay(all, 14, { summary: { title: 'All is well.', detail: 'Earlier, web-2 crashed.' } })
   const [begin = '', end = ''] = readFileSync(path, 'utf8').split('\n')
   expect(begin).not.toContain('drained')
   expect(JSON.parse(end).text).toBe(
-    'lb-1: Resolved: web-2 crashed.\nA title.\nweb-2 is drained on purpose.',
+    'lb-1: Resolved: web-2 crashed.\nAll is well.\nweb-2 is drained on purpose.',
   )
+})
+
+test('if the message about an end counts failed requests, it names the fault that has cost them', async () => {
+  const { start, stay, path } = ring()
+  const all = [await start('lb-1')]
+  await stay(all, 14, { alerts: ['web-2'] })
+  await stay(all, 14, { summary: { title: '1 request failed.', detail: 'Earlier, blog crashed.' } })
+  const [, end = ''] = readFileSync(path, 'utf8').split('\n')
+  expect(JSON.parse(end).text).toMatch(/1 request failed\.\nEarlier, blog crashed\.$/)
 })
 
 test('in the body of a mail, a command has no full stop, and works in the folder of the site', async () => {

@@ -22,6 +22,7 @@ import {
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
+import { ALL_IS_WELL, NO_TROUBLE } from './summary.ts'
 
 /** The last notification, with the alerts that were firing then. Any balancer may have sent it. */
 export interface Notified {
@@ -307,17 +308,17 @@ function wordsOf(
       ? over
       : say`${first.title}${ifKnown`, and ${count(begun.length - 1 || undefined, 'more alert')}`}. ${summary.impact}`.trim()
   const line = isSummaryNews ? summaryLine(summary) : news
+  // After "All is well", the detail only names the ended alert again. A count of failed requests needs
+  // the detail, because the count can be that of an earlier fault.
+  const needsDetail = ![ALL_IS_WELL, NO_TROUBLE].includes(summary.title)
   const details =
     first === undefined
-      ? // After the last alert, the summary's detail only names that alert again.
-        [
-          line !== summaryLine(summary) && summaryLine(summary),
-          summary.status !== 'ok' && summary.detail,
-        ]
+      ? [line !== summaryLine(summary) && summaryLine(summary), needsDetail && summary.detail]
       : limited(withoutQuoted(begun.map(({ sentence }) => sentence)))
   // A sentence can end with a command that people copy, so nothing follows it on its line.
   const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join('\n')
-  const servers = over && serversSummary
+  const hasServers = first === undefined && needsDetail && summary.status === 'ok' // in the detail
+  const servers = over !== '' && !hasServers && serversSummary
   const detail = joined(...details, line !== over && over, servers)
   // The sentence of an alert says all that its title says.
   const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)

@@ -34,6 +34,7 @@ import type { BackupServer } from '../../../balancer/metrics/index.ts'
 import type { NamedImpact } from './summary.ts'
 
 const OFF_NAMED_MAX = 2
+const STARTING = 'starting'
 const REFUSALS_MAX = 100
 const NO_RING_KEY = 'Agents ask each other only with a ring key (cluster.encrypt).'
 
@@ -152,7 +153,7 @@ function serverFor(pool: string, about: Case, canAskOthers: boolean): ReportServ
   const left = sessions > 0 ? `, ${formatCount(sessions, 'request')} left` : ''
   const off = state === 'drained' && isOff(about) ? ', off' : ''
   const stateNote =
-    state === 'ready' ? '' : alerts.some(isStarting) ? 'starting' : `${state}${off || left}`
+    state === 'ready' ? '' : alerts.some(isStarting) ? STARTING : `${state}${off || left}`
   return {
     id: idOf(pool, about),
     name: server?.name ?? name,
@@ -234,13 +235,18 @@ export function serversSummary(pools: readonly ReportPool[], facts: Facts): stri
       ({ server, by, reason }) =>
         say` ${server} is drained by ${by}${ifKnown` (${reason})`} and is off.`,
     )
-  const drained = [
-    ...new Set(servers.filter(({ state }) => state === 'drained').map(({ name }) => name)),
-  ].filter(name => !off.slice(0, OFF_NAMED_MAX).some(({ server }) => server === name))
-  const onPurpose =
-    drained.length === 0
-      ? ''
-      : ` ${joinNames(drained)} ${drained.length === 1 ? 'is' : 'are'} drained on purpose.`
+  const others = servers.filter(
+    ({ name }) => !off.slice(0, OFF_NAMED_MAX).some(({ server }) => server === name),
+  )
+  const sentenceFor = (state: string, matches: (server: ReportServer) => boolean) => {
+    const names = [...new Set(others.filter(matches).map(({ name }) => name))]
+    return ifKnown` ${names} ${names.length === 1 ? 'is' : 'are'} ${state}.`
+  }
+  const onPurpose = [
+    sentenceFor('drained on purpose', ({ state }) => state === 'drained'),
+    sentenceFor('draining', ({ state }) => state === 'draining'),
+    sentenceFor('starting', ({ state, note }) => state === 'out' && note === STARTING),
+  ].join('')
   const left = facts.members
     .filter(({ name, status }) => status === 'left' && !off.some(({ server }) => server === name))
     .map(({ name }) => name)

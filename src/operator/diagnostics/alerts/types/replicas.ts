@@ -244,13 +244,15 @@ function poolsWithoutScale(about: Case): string[] {
 }
 
 function replacement(about: Case): string {
-  const states = sharedBy(about).map(
+  const wanted = sharedBy(about).filter(({ desired }) => desired > 0)
+  const states = wanted.map(
     ({ name, serving, desired }) => say`${name} has ${serving} of ${count(desired, 'replica')}`,
   )
   const unscaled = poolsWithoutScale(about).map(pool => {
     const ready = about.facts.pools.find(({ name }) => name === pool)?.ready
     return say`pool ${pool} ${ifKnown`has ${count(ready, 'server')} left` || 'gets no replacement'}`
   })
+  if (states.length + unscaled.length === 0) return 'no replica is missing'
   return say`${isReplaced(about) ? 'other hosts have replaced it: ' : 'without it, '}${[...states, ...unscaled]}`
 }
 

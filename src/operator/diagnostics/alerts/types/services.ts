@@ -61,7 +61,7 @@ export const SERVICE_ALERTS = typesOf<ServiceCase>('service')({
       crashedSentence(about, say`. This alert ends after ${age(RECENT_MS)} without a crash`),
     title: about =>
       about.service.stateAgeMs >= STABLE_MS
-        ? is('up again after many crashes')
+        ? { ...is('up again after many crashes'), past: KEEPS_CRASHING.past }
         : (failureTitle(about) ?? KEEPS_CRASHING),
     cause: crashCause,
     advice: crashAdvice,
