@@ -233,7 +233,7 @@ test('a search goes on after pages without a match', async () => {
   expect(told.stdout).toMatch(/ found\n$/)
 })
 
-test('an empty access log says whether the template lacks the lines for it', async () => {
+test('an empty access log says whether HAProxy writes one at all', async () => {
   const emptyLog = (lacksAccessLog: boolean, period: { since?: string } = {}) => {
     const routes = {
       'GET /v1/logs': async () => ({ lines: [], next: '', more: false }),
@@ -241,11 +241,9 @@ test('an empty access log says whether the template lacks the lines for it', asy
     }
     return toldBy(routes, socket => runLogs('access', { socket, ...period }))
   }
-  expect((await emptyLog(true)).stderr).toContain('your template has no lines for the access log')
+  expect((await emptyLog(true)).stderr).toContain('HAProxy writes no access log')
   expect((await emptyLog(false)).stderr).toContain('no requests yet')
-  expect((await emptyLog(false, { since: '5m' })).stderr).toMatch(
-    /in that time; .*access_log` is false/,
-  )
+  expect((await emptyLog(false, { since: '5m' })).stderr).toContain('no requests in that time')
 })
 
 test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {

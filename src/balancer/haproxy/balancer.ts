@@ -362,7 +362,7 @@ export class Balancer implements AsyncDisposable {
           hasMember(server, parts),
         )
       },
-      lacksAccessLog: reconciler.layout.hasUserTemplate && !logsToStdout(control.loaded),
+      lacksAccessLog: !logsToStdout(control.loaded),
       drifts: reconciler.drift.reports,
       detections: reconciler.decisions.detections,
     }

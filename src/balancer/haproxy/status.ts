@@ -80,7 +80,7 @@ export interface BalancerStatus {
   readonly problem: HaproxyProblem | undefined
   /** Settings that HAProxy's file lacks. Without them, requests are lost when a server crashes. */
   readonly missingSettings: readonly MissingSetting[]
-  /** A user's template has no `log stdout` line, so the access log stays empty. */
+  /** HAProxy's file has no `log stdout` line, so the access log stays empty. */
   readonly lacksAccessLog: boolean
   /** The faults that outlier detection sees now, such as a flapping server. */
   readonly detections: readonly Detection[]

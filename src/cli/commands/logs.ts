@@ -65,9 +65,8 @@ const LINES_PER_WRITE = 1_000
  * printed first.
  */
 const HOLD_MS = 200
-const ACCESS_LOG_HINT = 'none are logged if `balancer.access_log` is false'
 const NO_ACCESS_LOG =
-  'your template has no lines for the access log: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
+  'HAProxy writes no access log. Either `balancer.access_log` is false, or your own template lacks the lines: add `log stdout len 4096 format raw local0` to `global`, and `log global` to each frontend (docs/reference/logs.md, "Requests")'
 
 /**
  * Prints what services have written, the newest line last. With `--follow`, continues until
@@ -126,7 +125,7 @@ async function noLinesText(
   const when = since === undefined ? 'yet' : 'in that time'
   if (service !== 'access') return `no lines ${when}`
   const { balancer } = await apiRequest(socket, 'GET /v1/status')
-  return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : `no requests ${when}; ${ACCESS_LOG_HINT}`
+  return balancer?.lacksAccessLog === true ? NO_ACCESS_LOG : `no requests ${when}`
 }
 
 function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {

@@ -112,7 +112,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
     printReleaseLeftOut(service)
   if (!options.wait) return report(options, `${printable(service)} is restarting`, { service })
   const outcomes = await waitAndReport(options, [service], host)
-  if (options.on === undefined && outcomes.some(({ why }) => why.code === 'rollout-no-replica'))
+  if (outcomes.some(({ why }) => why.code === 'rollout-no-replica'))
     printMessage(`nothing was restarted. ${OTHER_HOSTS_HINT}`)
   if (areReady(outcomes)) return
   await warnIfPoolIsEmpty(

@@ -90,7 +90,9 @@ export const BalancerReport = z.object({
     .describe('Sentences about changes that somebody else made in HAProxy. The newest is last.'),
   lacksAccessLog: boolean
     .optional()
-    .describe("True if the user's template has no lines for the access log."),
+    .describe(
+      'True if HAProxy writes no access log: it is switched off, or the template lacks its lines.',
+    ),
   advice: texts.describe('Sentences about settings that the template lacks.'),
 })
 export type BalancerReport = Infer<typeof BalancerReport>
