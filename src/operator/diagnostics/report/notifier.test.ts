@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../../lab/simulator/index.ts'
-import type { Status } from '../../../cluster/api/index.ts'
+import type { Status, Summary } from '../../../cluster/api/index.ts'
 import { silentLog } from '../../../base/tools/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
 import { type Notified, Notifier } from './notifier.ts'
@@ -15,7 +15,7 @@ interface Second {
   readonly nodes?: readonly string[]
   readonly unheard?: readonly string[]
   readonly status?: Status
-  readonly summary?: { readonly title: string; readonly detail: string }
+  readonly summary?: Partial<Summary>
   readonly hasFailedLast?: boolean
   /** True if the balancers do not hear each other. */
   readonly isSplit?: boolean
@@ -104,7 +104,7 @@ function ring() {
           ...resolved.map(({ id }) => `-${id}`),
         ].join(' ')
       })
-  return { start, stay, messages, path }
+  return { start, stay, messages, path, clock }
 }
 
 test('each new alert is sent, and so is its end, although the status stays the same', async () => {
@@ -254,13 +254,17 @@ test('the message about an end says which servers are out on purpose, because a 
   )
 })
 
-test('if the message about an end counts failed requests, it names the fault that has cost them', async () => {
-  const { start, stay, path } = ring()
+test('the message about an end counts the failed requests of its own fault, but not those of an earlier one', async () => {
+  const { start, stay, path, clock } = ring()
   const all = [await start('lb-1')]
-  await stay(all, 14, { alerts: ['web-2'] })
-  await stay(all, 14, { summary: { title: '1 request failed.', detail: 'Earlier, blog crashed.' } })
-  const [, end = ''] = readFileSync(path, 'utf8').split('\n')
-  expect(JSON.parse(end).text).toMatch(/1 request failed\.\nEarlier, blog crashed\.$/)
+  const summary = { title: '1 request failed.', sinceMs: clock.wallMs() }
+  for (const alert of ['blog', 'web-2']) {
+    await stay(all, 14, { alerts: [alert] })
+    await stay(all, 14, { summary })
+  }
+  const [, ofBlog, , ofWeb] = readFileSync(path, 'utf8').split('\n')
+  expect(ofBlog).toContain('1 request failed')
+  expect(ofWeb).toMatch(/Resolved: web-2 crashed\.\\nNo trouble is known/)
 })
 
 test('in the body of a mail, a command has no full stop, and works in the folder of the site', async () => {

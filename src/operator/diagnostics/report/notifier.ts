@@ -22,7 +22,7 @@ import {
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
 import { WINDOW_MS } from '../traffic/traffic-watch.ts'
-import { ALL_IS_WELL, NO_TROUBLE } from './summary.ts'
+import { NO_TROUBLE } from './summary.ts'
 
 /** The last notification, with the alerts that were firing then. Any balancer may have sent it. */
 export interface Notified {
@@ -103,6 +103,7 @@ interface Seen {
   readonly alert: SharedAlert
   /** The balancers that have reported the alert. Only these balancers can confirm that it has ended. */
   readonly nodes: ReadonlySet<string>
+  readonly firstWallMs: number
   readonly totalMs: number
   readonly lastMs: number
 }
@@ -172,7 +173,7 @@ export class Notifier {
     )
     await this.#send(
       command,
-      state,
+      { ...state, summary: this.#withoutEarlierFault(state.summary, ended) },
       begun.map(({ alert }) => alert),
       ended,
     )
@@ -180,6 +181,18 @@ export class Notifier {
 
   stop(): void {
     this.#stopped.abort()
+  }
+
+  /**
+   * Returns the summary for the message about an end. For ten minutes, a summary with the status `ok` counts
+   * the requests that the last fault has cost. If that was an earlier fault, the count would blame the wrong one.
+   */
+  #withoutEarlierFault(summary: Summary, ended: Notified['alerts']): Summary {
+    const { status, sinceMs = Number.POSITIVE_INFINITY } = summary
+    const beganLater = ({ id }: { readonly id: string }) =>
+      (this.#seen.get(id)?.firstWallMs ?? 0) > sinceMs + FOR_MS
+    const isEarlier = status === 'ok' && ended.length > 0 && ended.every(beganLater)
+    return isEarlier ? { status, title: NO_TROUBLE, impact: '', detail: '' } : summary
   }
 
   #see({ summary, alerts, unheard, hasFailedLast }: NotifierInput, nowMs: number): void {
@@ -200,9 +213,10 @@ export class Notifier {
     const byId = groupBy(alerts, ({ id }) => id)
     for (const [id, alert] of present) {
       const { totalMs = 0, lastMs = nowMs, nodes: before = [] } = this.#seen.get(id) ?? {}
+      const firstWallMs = this.#seen.get(id)?.firstWallMs ?? this.#deps.clock.wallMs()
       const nodes = new Set([...before, ...(byId.get(id) ?? []).map(({ node }) => node)])
       const stepMs = alert.isInhibited || nowMs - lastMs > DIP_MS_MAX ? 0 : nowMs - lastMs
-      this.#seen.set(id, { alert, nodes, totalMs: totalMs + stepMs, lastMs: nowMs })
+      this.#seen.set(id, { alert, nodes, firstWallMs, totalMs: totalMs + stepMs, lastMs: nowMs })
     }
     const isSent = (id: string) => this.#notified?.alerts.some(alert => alert.id === id)
     for (const [id, seen] of this.#seen) {
@@ -308,17 +322,17 @@ function wordsOf(
       ? over
       : say`${first.title}${ifKnown`, and ${count(begun.length - 1 || undefined, 'more alert')}`}. ${summary.impact}`.trim()
   const line = isSummaryNews ? summaryLine(summary) : news
-  // After "All is well", the detail only names the ended alert again. A count of failed requests needs
-  // the detail, because the count can be that of an earlier fault.
-  const needsDetail = ![ALL_IS_WELL, NO_TROUBLE].includes(summary.title)
   const details =
     first === undefined
-      ? [line !== summaryLine(summary) && summaryLine(summary), needsDetail && summary.detail]
+      ? // After the last alert, the summary's detail only names that alert again.
+        [
+          line !== summaryLine(summary) && summaryLine(summary),
+          summary.status !== 'ok' && summary.detail,
+        ]
       : limited(withoutQuoted(begun.map(({ sentence }) => sentence)))
   // A sentence can end with a command that people copy, so nothing follows it on its line.
   const joined = (...parts: readonly (string | false)[]) => parts.filter(Boolean).join('\n')
-  const hasServers = first === undefined && needsDetail && summary.status === 'ok' // in the detail
-  const servers = over !== '' && !hasServers && serversSummary
+  const servers = over && serversSummary
   const detail = joined(...details, line !== over && over, servers)
   // The sentence of an alert says all that its title says.
   const hasOtherTitle = isSummaryNews && !begun.some(({ title }) => summary.title === `${title}.`)
