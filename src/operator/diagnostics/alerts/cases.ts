@@ -270,6 +270,17 @@ export function isWithinStartTime({ service }: Case): boolean {
   return (service?.stateAgeMs ?? 0) < START_MS
 }
 
+/** True if another instance of the service is ready on the same host. Then one of the two replaces the other. */
+export function hasOtherReadyInstance({ facts, service }: Case): boolean {
+  return facts.services.some(
+    other =>
+      other !== service &&
+      other.state === 'ready' &&
+      other.node === service?.node &&
+      other.name === service.name,
+  )
+}
+
 /** Returns the balancers that have left the ring on purpose. */
 export function leftBalancers({ facts }: Named): string[] {
   const left = facts.members.filter(({ status, tags }) => status === 'left' && isBalancer(tags))

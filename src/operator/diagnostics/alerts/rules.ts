@@ -9,6 +9,7 @@ import {
   type CaseWith,
   FLAPS_MIN,
   haproxyState,
+  hasOtherReadyInstance,
   hasPart,
   isFlappingInHaproxy,
   isOff,
@@ -158,14 +159,14 @@ function isBetweenReplicas(c: Case): boolean {
 }
 
 /**
- * True for a replica that is starting normally. A slow start is treated as a fault only while no other
- * replica serves.
+ * True for a replica, or the successor of an instance, that is starting normally. A slow start of a
+ * replica is treated as a fault only while no other replica serves.
  */
 function isPlannedStart(c: Case): boolean {
   const { state, failure } = c.service ?? {}
+  if (state !== 'starting' || failure !== undefined || isOnWrongPort(c)) return false
   const replicas = replicasOfInstance(c)
-  if (replicas === undefined || state !== 'starting' || failure !== undefined || isOnWrongPort(c))
-    return false
+  if (replicas === undefined) return hasOtherReadyInstance(c) && isWithinStartTime(c)
   return replicas.serving > 0 || isWithinStartTime(c)
 }
 

@@ -11,12 +11,12 @@ import {
   SERVICE,
 } from '../../../../test/support/sample-facts.ts'
 import { summaryLine } from '../../../cluster/api/index.ts'
-import type { Facts, RaisedAlert, ServerFacts } from '../alerts/facts.ts'
+import type { Facts, RaisedAlert, ServerFacts, ServiceFacts } from '../alerts/facts.ts'
 import { makeAlert, nextStepOf } from '../alerts/alert.ts'
 import { alertsOf } from '../alerts/alerts.ts'
 import { sampleOf } from '../../../../test/support/sample-traffic.ts'
 import { ImpactTracker, NO_IMPACT } from './impact.ts'
-import { serversSummary } from './parts.ts'
+import { poolsFor, serversSummary } from './parts.ts'
 import { type NamedImpact, summaryOf } from './summary.ts'
 
 interface Traffic {
@@ -362,6 +362,23 @@ test('the summary says why a server takes no traffic during a deploy', () => {
   expect(serversSummary([{ name: 'web', title: 'web', servers }], factsOf({}))).toBe(
     '1 of 3 servers takes traffic. web-2:2001 is draining. web-2:2002 is starting.',
   )
+})
+
+test('while a new instance replaces one that is ready, the site is well, and no server is missing', () => {
+  const beside = (other: Partial<ServiceFacts>) => ({
+    ...FACTS,
+    searchTerm: undefined,
+    servers: [SERVER],
+    services: [SERVICE, { ...SERVICE, port: 3001, listens: [], stateAgeMs: 500, ...other }],
+  })
+  const errorsOf = (facts: Facts) => alertsOf(facts).filter(({ level }) => level === 'error')
+  expect(errorsOf(beside({ state: 'starting' }))).toEqual([])
+  expect(errorsOf(beside({ state: 'starting', stateAgeMs: 120_000 }))).toMatchObject([
+    { code: 'not-ready' },
+  ])
+  const stopping = beside({ state: 'stopping' })
+  const pools = poolsFor(stopping, { pools: [{ name: 'web', staticServers: [] }] } as never, [], true)
+  expect(serversSummary(pools, stopping)).toBe('1 of 1 server takes traffic.')
 })
 
 test('the summary names a host that has left, as for a reboot', () => {

@@ -24,7 +24,14 @@ import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../../balancer/haproxy/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
 import { addressBalancerText, addressRole, addressUseText } from '../../../balancer/vip/sentences.ts'
-import { type Case, isOff, makeCases, poolsOf, titleOf } from '../alerts/cases.ts'
+import {
+  type Case,
+  hasOtherReadyInstance,
+  isOff,
+  makeCases,
+  poolsOf,
+  titleOf,
+} from '../alerts/cases.ts'
 import type { DrainFacts, Facts, RaisedAlert } from '../alerts/facts.ts'
 import { type Alert, isStarting, sentenceOf } from '../alerts/alert.ts'
 import { caseAlerts } from '../alerts/alerts.ts'
@@ -127,10 +134,11 @@ export function isRefused(labeled: Case['labeled']): boolean {
 function isMissing(about: Case): boolean {
   const { member, service, labeled } = about
   if (labeled !== undefined) return true
-  // Replicas come and go by plan, and a host may have none.
+  // Replicas come and go by plan, and a host may have none. An instance with a successor goes by plan, too.
   const isReplica =
     service === undefined ? sharedBy(about).length > 0 : replicasOfInstance(about) !== undefined
-  if (isReplica) return caseAlerts(about).some(alert => alert.level === 'error' || isStarting(alert))
+  if (isReplica || (service?.state === 'stopping' && hasOtherReadyInstance(about)))
+    return caseAlerts(about).some(alert => alert.level === 'error' || isStarting(alert))
   return (member?.status !== 'left' || about.drain !== undefined) && service?.state !== 'ready'
 }
 
