@@ -6,12 +6,16 @@ import { DeployRecord } from './record.ts'
 import { ReleaseDeploy } from './release-deploy.ts'
 
 /** @param running for each host, the services of which it runs a replica */
-async function eventsOf(running: Record<string, string[]>): Promise<DeployEvent[]> {
+async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): Promise<DeployEvent[]> {
   const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
   const state = { id: 'id', service: 'shop', user: 'ann', since: '', hasRelease: false }
   const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [], pools: [] })
-  const services = ['web', 'api'].map(name => ({ name, stage: 'servers', isChanged: true }))
   const ask = async (node: string, endpoint: string, { service }: { service: string }) => {
+    const services = ['web', 'api'].map(name => ({
+      name,
+      stage: 'servers',
+      isChanged: node !== unchangedHost,
+    }))
     const code = running[node]?.includes(service) ? 'rollout-ready' : 'rollout-no-replica'
     return endpoint === 'POST /v1/trial'
       ? { services }
@@ -44,6 +48,11 @@ test('a deploy names each service of which no replica has tried the release', as
   expect(events.filter(({ code }) => code === 'not-tried')).toEqual([
     { code: 'not-tried', service: 'api' },
   ])
+})
+
+test('a deploy that only adds a host does not call the running version untried', async () => {
+  const events = await eventsOf({ a: ['web', 'api'], b: [] }, 'a')
+  expect(events.filter(({ code }) => code === 'not-tried')).toEqual([])
 })
 
 test('each server is watched on the first host that runs it', async () => {

@@ -140,12 +140,15 @@ export class ReleaseDeploy {
     const pools = new Map(
       this.#hosts.flatMap(host => changedOn(host)).map(({ name, pool }) => [name, pool]),
     )
+    const all = this.#hosts.flatMap(host => host.services)
     const counts = new Set<ErrorRates['fresh']>()
     for (const [service, pool = ''] of pools) {
       const fresh = this.#rates.get(pool)?.fresh
-      if (!this.#seenRunning.has(service) && !fresh?.requests)
-        record.add({ code: 'not-tried', service })
-      else if (fresh !== undefined) counts.add(fresh)
+      // A new host gets a version that the other hosts have already.
+      const isKnown = all.some(({ name, isChanged }) => name === service && !isChanged)
+      if (this.#seenRunning.has(service) || fresh?.requests) {
+        if (fresh !== undefined) counts.add(fresh)
+      } else if (!isKnown) record.add({ code: 'not-tried', service })
     }
     if (counts.size > 0)
       record.add({
