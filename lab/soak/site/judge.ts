@@ -11,6 +11,8 @@ const ANNOUNCED_MS = 10_000
 const STATUS_WINDOW_MS = { min: 3_000, max: 8_000 }
 /** A power cut can cost the log lines of this time. */
 const UNSYNCED_MS = 5_000
+/** An agent reports dropped lines at most each 10 s. */
+const DROP_REPORT_MS = 15_000
 /** The median of the last third of the run may exceed that of the middle third by this much. */
 const GROWTH_MAX = { memoryMib: 20, descriptors: 15, diskMib: 5 } as const
 const CUTS: readonly Act['kind'][] = ['power-cut', 'split', 'freeze']
@@ -178,10 +180,20 @@ function wasCalledOk({ result, endMs, balancer }: Request, { statuses }: History
   )
 }
 
-/** True if the host lost power just then, or if its disk was full, and it has reported a gap since. */
+/**
+ * True if the host lost power just then, or if its disk was full, and it has reported a gap since. Also
+ * true if its agent has reported, just after the request, that HAProxy has dropped lines.
+ */
 function mayLackLine(request: Request, host: string, { acts, logs }: History): boolean {
   const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
   if (acts.some(act => act.kind === 'power-cut' && act.hosts.includes(host) && isNear(act))) return true
+  const isSoonAfter = (atMs: number) => atMs > request.startMs && atMs < request.endMs + DROP_REPORT_MS
+  if (
+    logs.some(
+      record => record.dataset === 'dropped' && record.host === host && isSoonAfter(record.atMs),
+    )
+  )
+    return true
   return (
     acts.some(
       act => act.kind === 'full-disk' && act.hosts.includes(host) && act.endMs > request.startMs,

@@ -149,7 +149,8 @@ function recordsOf(logServer: Rsyslog, hosts: readonly Host[]): LogRecord[] {
   return logServer.messages().map(({ time, host, dataset, fields, text }) => ({
     atMs: Date.parse(time),
     host,
-    dataset,
+    // HAProxy's own gaps are reported in the agent's log.
+    dataset: text.includes('HAProxy has dropped log lines') ? 'dropped' : dataset,
     id: / \/(r\d+)/.exec(text)?.[1],
     server: hosts.find(({ ip }) => fields.includes(` address="${ip}:`))?.name,
   }))

@@ -73,7 +73,7 @@ export class HaproxyControl {
     this.#paths = paths
     this.#clock = clock
     this.#log = log
-    this.totals = new RunningTotals(paths, clock)
+    this.totals = new RunningTotals(paths, clock, log)
   }
 
   /** The worker's configuration. Empty if it is unknown. */

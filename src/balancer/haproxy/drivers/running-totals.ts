@@ -1,4 +1,4 @@
-import { type Clock, groupBy, sleep, sumOf } from '../../../base/tools/index.ts'
+import { type Clock, groupBy, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
 import { numberIn } from '../runtime/commands.ts'
 import { type BackendCounters, parseBackends, SHOW_BACKENDS } from '../runtime/statistics.ts'
 import {
@@ -40,6 +40,11 @@ const LAST_REQUESTS_MS = 250
  */
 const OLD_WORKERS_READ = 2
 const WORKERS_KEPT = 16
+/** The shortest time between two warnings about dropped log lines. */
+const WARNING_PAUSE_MS = 10_000
+
+const DROPPED_LOGS =
+  'HAProxy has dropped log lines, so the access log has gaps. It does that when it is too busy; requests are not affected'
 
 /** Adds up the counters of all workers. HAProxy itself counts from 0 after each reload. */
 export class RunningTotals {
@@ -57,8 +62,12 @@ export class RunningTotals {
   readonly #old = new Map<number, readonly BackendCounters[]>()
   #isReadingOld = false
   #turn = 0
+  readonly #log: Log
+  /** The last warning about dropped log lines. */
+  #warned = { pid: 0, dropped: 0, atMs: Number.NEGATIVE_INFINITY }
 
-  constructor(sockets: Sockets, clock: Clock) {
+  constructor(sockets: Sockets, clock: Clock, log: Log) {
+    this.#log = log
     this.#sockets = sockets
     this.#options = { clock, timeoutMs: TIMEOUT_MS }
   }
@@ -70,7 +79,10 @@ export class RunningTotals {
    * @throws RuntimeSocketError
    */
   async read(oldPids: readonly number[] = []): Promise<BackendTotals[]> {
-    const { backends } = await withSession(this.#sockets, this.#options, session => this.#ask(session))
+    const { backends, info } = await withSession(this.#sockets, this.#options, session =>
+      this.#ask(session),
+    )
+    this.#warnOfDroppedLogs(info)
     for (const session of this.#held) await this.#ask(session).catch(() => undefined)
     void this.#readOld(oldPids)
     const old = groupBy([...this.#old.values()].flat(), ({ backend }) => backend)
@@ -101,6 +113,16 @@ export class RunningTotals {
         session.close()
       })
     }
+  }
+
+  /** HAProxy never waits for its log. It drops a line if another thread is writing one for too long. */
+  #warnOfDroppedLogs(info: string): void {
+    const [pid = 0, dropped = 0] = [numberIn(info, 'Pid'), numberIn(info, 'DroppedLogs')]
+    const lines = dropped - (pid === this.#warned.pid ? this.#warned.dropped : 0)
+    const atMs = this.#options.clock.nowMs()
+    if (lines <= 0 || atMs < this.#warned.atMs + WARNING_PAUSE_MS) return
+    this.#warned = { pid, dropped, atMs }
+    this.#log.warn({ lines }, DROPPED_LOGS)
   }
 
   async #askLast(session: RuntimeSession): Promise<void> {
@@ -134,7 +156,7 @@ export class RunningTotals {
     const info = await session.command('show info')
     const backends = parseBackends(await session.command(SHOW_BACKENDS))
     this.#add(numberIn(info, 'Pid'), backends)
-    return { backends, connections: numberIn(info, 'CurrConns') }
+    return { backends, info, connections: numberIn(info, 'CurrConns') }
   }
 
   #add(pid: number | undefined, backends: readonly BackendCounters[]): void {
