@@ -160,7 +160,8 @@ function commandOf({ script, files, options, downloads }, counts) {
   if (script !== undefined) return ['sh', script]
   const alone = suite === 'unit' || downloads ? [] : ['sh', 'scripts/alone.sh']
   const report = [
-    `--reporter=${hasManySteps ? 'default' : 'minimal'}`,
+    '--reporter=./scripts/progress-reporter.mjs',
+    ...(process.stdout.isTTY && !hasManySteps ? [] : ['--no-color']),
     '--reporter=json',
     `--outputFile.json=${counts}`,
   ]

@@ -60,6 +60,10 @@ jobs:
       fail-fast: false
       matrix:
         suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test"]' || '["test", "test:slow", "test:package"]') }}
+        node: ["20.19", packaged] # the oldest that Muster supports, and that of packaging/node.json
+        exclude:
+          - { suite: "test:slow", node: "20.19" }
+          - { suite: "test:package", node: "20.19" }
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
@@ -71,6 +75,13 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the upgrade test builds the newest tag
+      - id: node
+        run: echo "version=$(node -p 'process.env.WANTED === "packaged" ? require("./packaging/node.json").version : process.env.WANTED')" >>"$GITHUB_OUTPUT"
+        env:
+          WANTED: ${{ matrix.node }}
+      - uses: actions/setup-node@v5
+        with:
+          node-version: ${{ steps.node.outputs.version }}
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: npm run "$SUITE"
         env:
