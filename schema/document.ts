@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { FileSchema } from '../src/config/schema.ts'
 import { SETTINGS, variableOf } from '../src/config/settings.ts'
-import { SITE_KEYS, SiteFileSchema } from '../src/config/site-file.ts'
+import { head, SITE_KEYS, SiteFileSchema } from '../src/config/site-file.ts'
 
 /** The part of JSON Schema that is read here. */
 export interface JsonSchema {
@@ -46,10 +46,10 @@ export function configurationDocument(): string {
 
 /** The settings that most people need: the key, an example, and its purpose. A test reads them as a site's file. */
 export const COMMON_SETTINGS = [
-  ['site.name', 'shop', 'name the application'],
-  ['site.hosts', '[root@203.0.113.10, root@203.0.113.11]', 'say where it runs'],
-  ['site.balancers', '[203.0.113.10, 203.0.113.11]', 'choose the hosts that take the requests'],
-  ['site.packages', '[nodejs, npm]', 'install packages with apt'],
+  ['name', 'shop', 'name the application'],
+  ['hosts', '[root@203.0.113.10, root@203.0.113.11]', 'say where it runs'],
+  ['balancers', '[203.0.113.10, 203.0.113.11]', 'choose the hosts that take the requests'],
+  ['packages', '[nodejs, npm]', 'install packages with apt'],
   ['services.web.build', 'npm ci --omit=dev', 'build the code'],
   ['services.web.command', 'node app.js', 'start the service'],
   ['services.web.domains', '[shop.example.org]', 'give it requests, with HTTPS'],
@@ -120,14 +120,14 @@ function commonSection(): string[] {
 }
 
 function siteSection(): string[] {
-  const { site, ...shared } = SiteFileSchema.shape
-  const links = Object.keys(shared).map(key => `[\`${key}\`](#${key})`)
+  const shared = Object.keys(SiteFileSchema.shape).filter(key => !(key in head.shape))
+  const links = shared.map(key => `[\`${key}\`](#${key})`)
   return [
     "## A site's file\n",
     `It takes these sections of a host's file: ${links.join(', ')}.`,
     'The following keys exist only here ([deploying.md](../guides/deploying.md)).\n',
     ...TABLE_HEAD,
-    ...rowsOf('site', jsonSchema(site)),
+    ...rowsOf('', jsonSchema(head)),
     ...rowsOf('services.<name>', jsonSchema(z.object(SITE_KEYS))),
     '',
   ]

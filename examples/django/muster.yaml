@@ -1,11 +1,10 @@
 # A Django project with a worker and PostgreSQL. Run: SITE_SECRET_KEY=… SITE_DB_PASSWORD=… muster deploy
 # In settings.py: ALLOWED_HOSTS = ['example.org'], SECURE_PROXY_SSL_HEADER = ('HTTP_X_FORWARDED_PROTO', 'https')
-site:
-  name: site
-  hosts:
-    root@203.0.113.10: { cluster: { bind: 10.0.0.1 } } # their addresses in a private network
-    root@203.0.113.11: { cluster: { bind: 10.0.0.2 } }
-  packages: [python3-venv]
+name: site
+hosts:
+  root@203.0.113.10: { cluster: { bind: 10.0.0.1 } } # their addresses in a private network
+  root@203.0.113.11: { cluster: { bind: 10.0.0.2 } }
+packages: [python3-venv]
 services:
   web:
     build: &build python3 -m venv venv && venv/bin/pip install -r requirements.txt && venv/bin/python manage.py collectstatic --noinput

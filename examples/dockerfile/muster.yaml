@@ -1,7 +1,6 @@
 # An application with a Dockerfile. Your computer builds the image, and sends it to the hosts without a registry.
-site:
-  name: shop
-  hosts: [root@203.0.113.10, root@203.0.113.11]
+name: shop
+hosts: [root@203.0.113.10, root@203.0.113.11]
 services:
   web:
     build: { dockerfile: Dockerfile }

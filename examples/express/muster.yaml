@@ -1,8 +1,7 @@
 # A Node.js application with a nightly job. Put your hosts and your domain here, and run: muster deploy
-site:
-  name: shop
-  hosts: [root@203.0.113.10, root@203.0.113.11]
-  packages: [nodejs, npm]
+name: shop
+hosts: [root@203.0.113.10, root@203.0.113.11]
+packages: [nodejs, npm]
 services:
   web:
     build: npm ci --omit=dev

@@ -95,11 +95,11 @@ export class SiteTier implements AsyncDisposable {
 
   /** Writes an application's `muster.yaml`. */
   configure(application: string, hosts: readonly number[], services: object, more: object = {}): void {
-    const site = { name: application, hosts: hosts.map(host => this.destination(host)) }
+    const head = { name: application, hosts: hosts.map(host => this.destination(host)) }
     mkdirSync(this.folderOf(application), { recursive: true })
     writeFileSync(
       join(this.folderOf(application), 'muster.yaml'),
-      JSON.stringify({ site, services, ...more }),
+      JSON.stringify({ ...head, services, ...more }),
     )
   }
 

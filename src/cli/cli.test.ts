@@ -23,7 +23,6 @@ import { waitForActive } from './init/start.ts'
 import { runLogs } from './commands/logs.ts'
 import { runMove } from './commands/move-address.ts'
 import { runApply } from './commands/apply.ts'
-import { runRollback } from './commands/rollback.ts'
 import { runMuster } from './program.ts'
 import { newKey } from './options/key-input.ts'
 import { statusText } from './commands/status.ts'
@@ -148,11 +147,6 @@ test('a request that the agent refuses as invalid, or a wrong configuration, cou
   ])
 })
 
-test('an invalid number of a generation is refused before the agent is asked', async () => {
-  for (const generation of ['abc', '', '-1', '1.5'])
-    await expect(runRollback({ socket: '/nowhere' }, generation)).rejects.toThrow(UsageError)
-})
-
 /** Runs a command against an agent with these answers. @returns its output and its exit code */
 async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
   const folder = mkdtempSync(join(tmpdir(), 'muster-cli-'))
@@ -187,15 +181,6 @@ test('init names an address that nobody holds, and the cause', async () => {
   await toldBy(routes, async socket =>
     expect(await waitForActive(socket, 0)).toEqual(['no balancer holds 10.0.0.50', 'it has no rights']),
   )
-})
-
-test('an empty list of generations gives a message and no error', async () => {
-  const none = { 'GET /v1/generations': () => ({ generations: [] }) }
-  expect(await toldBy(none, socket => runRollback({ list: true, socket }, undefined))).toEqual({
-    stderr: 'this node has no earlier configuration of a balancer\n',
-    stdout: '',
-    exit: 0,
-  })
 })
 
 test('an incomplete list of drains says that it is incomplete', async () => {

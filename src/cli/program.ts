@@ -2,10 +2,11 @@
  * The list of all commands. The options and the code of a command are in `commands/NAME.ts`, which
  * is loaded only when that command is named. `demo` and `prove` have their files in `lab/`.
  */
-import { Command, type Option } from 'commander'
-import { VERSION, withSiteHints } from '../base/tools/index.ts'
+import { existsSync } from 'node:fs'
+import { Command, type Option, type OptionValues } from 'commander'
+import { VERSION } from '../base/tools/index.ts'
 import { checkCommand, commandNameIn } from './options/arguments.ts'
-import { type CommandSpec, option } from './options/command-spec.ts'
+import { type CommandSpec, fileOption, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
 
 interface ListedCommand {
@@ -28,9 +29,9 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/deploy.ts'),
     },
     {
-      usage: 'site <command...>',
-      description: 'run another command, such as status, on a host of the site',
-      load: () => import('./commands/site.ts'),
+      usage: 'rollback [release]',
+      description: 'return to the release before, or to an earlier one',
+      load: () => import('./commands/rollback.ts'),
     },
     {
       usage: 'run <service> [command...]',
@@ -106,11 +107,6 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       usage: 'apply',
       description: 'apply the changed configuration files, either completely or not at all',
       load: () => import('./commands/apply.ts'),
-    },
-    {
-      usage: 'rollback [generation]',
-      description: 'return to an earlier configuration of the balancer',
-      load: () => import('./commands/rollback.ts'),
     },
     {
       usage: 'template [name]',
@@ -249,7 +245,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
 /** The commands that most people need. `muster --help` shows only these. */
 export const COMMON_COMMANDS: readonly string[] = [
   'deploy',
-  'site',
+  'rollback',
   'run',
   'status',
   'why',
@@ -306,7 +302,8 @@ async function program(isNeeded: (name: string) => boolean): Promise<Command> {
 function emptyProgram(): Command {
   return new Command('muster')
     .description(
-      'A load-balanced tier that assembles itself: gossip, a supervisor and stock HAProxy in one agent.',
+      'Muster deploys your web application to your own servers, and keeps the traffic on those that work.\n' +
+        "In an application's folder, a command acts on that application's hosts. On a host, it acts there.",
     )
     .exitOverride()
     .showHelpAfterError('(for help: muster COMMAND --help)')
@@ -314,7 +311,7 @@ function emptyProgram(): Command {
     .configureOutput({
       writeOut: text => {
         exitOnOutputError()
-        process.stdout.write(withSiteHints(text))
+        process.stdout.write(text)
       },
       outputError: (text, write) => write(text.replace(/^error: /, 'muster: ')),
     })
@@ -346,7 +343,7 @@ function define(command: Command, spec: CommandSpec): void {
   const output = spec.printsJson === false ? [] : [OUTPUT_OPTION]
   for (const each of [...spec.options, ...output, ...CONNECTION_OPTIONS[spec.connection]])
     command.addOption(each)
-  if (spec.passesOptionsOn === true) command.passThroughOptions()
+  if (spec.remote !== undefined) addRemoteOptions(command)
   // Only for the completion. The command checks its arguments itself, and says more than Commander.
   const [first] = command.registeredArguments
   if (first !== undefined && spec.choices !== undefined) first.argChoices = [...spec.choices]
@@ -356,9 +353,27 @@ function define(command: Command, spec: CommandSpec): void {
     ['\nExample:', ...spec.examples.map(example => `  $ ${example}`)].join('\n'),
   )
   command.action(async () => {
+    if (spec.remote !== undefined && (await isForApplication(command.opts())))
+      return await (await import('./site/remote-commands.ts')).runRemotely(command, spec.remote)
     // If no agent answers, `run` throws the error.
     if (spec.connection === 'api')
       await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
     await spec.run(command.opts(), command.args, command)
   })
+}
+
+function addRemoteOptions(command: Command): void {
+  const hasOwnF = command.options.some(({ short }) => short === '-f')
+  command
+    .optionsGroup("In an application's folder:")
+    .addOption(fileOption(hasOwnF ? '--file <FILE>' : undefined))
+    .addOption(option('--host <HOST>', 'run it on this one of its hosts'))
+}
+
+/** True in an application's folder, unless the user has named an agent. Also true if an option needs such a folder. */
+async function isForApplication({ file, host, socket, rpcAddr }: OptionValues): Promise<boolean> {
+  if ((file ?? host) !== undefined) return true
+  if ((socket ?? rpcAddr) !== undefined) return false
+  if (process.env['MUSTER_FILE'] !== undefined) return true
+  return existsSync('muster.yaml') && (await import('./site/files.ts')).hasSiteFile()
 }

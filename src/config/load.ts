@@ -244,8 +244,8 @@ function fileSource(
     if (isSerfFile) return withAbsolutePaths(serfSource(path, text), workingDirectory)
     const folder = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
     const source = yamlSource(path, text)
-    if (isRecord(source.value) && 'site' in source.value)
-      throw new Error('it has the section "site", so it is for muster deploy, and not for an agent')
+    if (isRecord(source.value) && 'hosts' in source.value)
+      throw new Error('it has the key "hosts", so it is for muster deploy, and not for an agent')
     return withAbsolutePaths(source, folder)
   } catch (error) {
     problems.push({ path: '', where: path, message: `cannot be read: ${messageOf(error)}` })

@@ -1,4 +1,4 @@
-/** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus `site`. Pure. */
+/** Reads the `muster.yaml` of an application's repository. It has the hosts' settings, plus its name and its hosts. Pure. */
 import * as z from 'zod'
 import { hintFor } from '../base/tools/index.ts'
 import { line, listOf, mapOf, settings, text } from '../base/tools/schema.ts'
@@ -27,7 +27,8 @@ const hostSettings = settings({
   }).optional(),
 })
 
-const site = settings({
+/** The keys that describe the application as a whole. */
+export const head = z.object({
   name: text
     .regex(APPLICATION_NAME, 'takes up to 24 small letters, digits and -, such as shop')
     .describe('The name of the application. On the hosts, its service `web` is called `NAME_web`.'),
@@ -74,7 +75,7 @@ export const SITE_KEYS = {
 }
 
 export const SiteFileSchema = z.strictObject({
-  site,
+  ...head.shape,
   services: mapOf(service.in.extend(SITE_KEYS)),
   // Each host's settings are checked later, when the names have their prefix.
   ...Object.fromEntries(
@@ -106,18 +107,20 @@ export interface SiteService {
   readonly settings: Readonly<Record<string, unknown>>
 }
 
-export interface Site extends Omit<z.output<typeof site>, 'hosts'> {
+export interface Site extends Omit<z.output<typeof head>, 'hosts'> {
   readonly hosts: readonly SiteHost[]
   readonly services: readonly SiteService[]
-  /** The sections besides `site` and `services`, as they were written. */
+  /** The sections that a host's file also has, except `services`, as they were written. */
   readonly sections: Readonly<Record<string, unknown>>
+  /** The path of the file that is merged over `muster.yaml`, such as `staging.yaml`. */
+  readonly secondFile: string | undefined
   readonly place: SettingsSource['place']
   /** True if the last file lacks this setting. A list counts as a whole. */
   readonly isInherited: (path: Path) => boolean
 }
 
 /**
- * Reads a site's files. A later file is merged over an earlier one. Variables are replaced only in `site`
+ * Reads a site's files. A later file is merged over an earlier one. Variables are replaced only in `head`
  * and in the lists of hosts, so commands that only reach the hosts need no secret.
  * @throws ConfigError with all problems
  */
@@ -135,48 +138,59 @@ export function readSite(
       message: `${path.join('.')}: ${message}`,
       ...merged.place(path),
     })
-  const sites = sources.map(({ value }) =>
-    isRecord(value) && isRecord(value['site']) ? value['site'] : {},
-  )
-  if (sites.length > 1 && [undefined, sites[0]?.['name']].includes(sites.at(-1)?.['name']))
+  const heads = sources.map(({ value }) => keysOf(value, isHeadKey))
+  if (heads.length > 1 && [undefined, heads[0]?.['name']].includes(heads.at(-1)?.['name']))
     report(
-      ['site', 'name'],
+      ['name'],
       `${files.at(-1)?.path} needs a name of its own, or it would replace this application`,
     )
-  const written = { ...(isRecord(merged.value) && merged.value) }
-  // Merged maps of hosts would bring a staging site to the hosts of production.
-  if (written['site'] !== undefined)
-    written['site'] = substitute(Object.assign({}, ...sites), ['site'], variables, report)
+  // Merged maps of hosts would bring staging to the hosts of production.
+  const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object
+  const written = { ...(isRecord(merged.value) && merged.value), ...ownHead }
   assertNoProblems(problems)
   const { value, problems: wrong } = checkAgainst(SiteFileSchema, { ...merged, value: written })
   assertNoProblems(wrong)
   const checked = value as NonNullable<typeof value>
-  const hosts = hostsOf(checked.site.hosts)
-  if (hosts.length === 0) report(['site', 'hosts'], 'needs a host')
+  const hosts = hostsOf(checked.hosts)
+  if (hosts.length === 0) report(['hosts'], 'needs a host')
   const all = hosts.map(host => host.destination)
   const find = (names: readonly string[], path: Path) =>
     (substitute(names, path, variables, report) as string[]).flatMap(name => {
       const found = findHost(all, name)
-      if (found === undefined) report(path, `${name} is not in site.hosts${hintFor(name, all)}`)
+      if (found === undefined)
+        report(path, `${name} is not one of the application's hosts${hintFor(name, all)}`)
       return found ?? []
     })
-  const { site: _, services: writtenServices, ...sections } = written
+  const { services: writtenServices, ...sections } = keysOf(written, key => !isHeadKey(key))
   const services = Object.entries(checked.services).map(
     ([name, { hosts: own, build, domains, assets }]) => {
-      const keys = Object.entries((writtenServices as Record<string, object>)[name] ?? {})
-      const others = Object.fromEntries(keys.filter(([key]) => !Object.hasOwn(SITE_KEYS, key)))
+      const keys = (writtenServices as Record<string, unknown>)[name]
+      const others = keysOf(keys, key => !Object.hasOwn(SITE_KEYS, key))
       const places = own === undefined ? all : find(own, ['services', name, 'hosts'])
       return { name, hosts: places, build, domains, assets, settings: others }
     },
   )
-  const balancers = checked.site.balancers && find(checked.site.balancers, ['site', 'balancers'])
+  const balancers = checked.balancers && find(checked.balancers, ['balancers'])
   assertNoProblems(problems)
   const isInherited = (path: Path) =>
     path.reduce<unknown>(
       (own, key) => (isRecord(own) ? own[String(key)] : (own ?? undefined)),
       sources.at(-1)?.value,
     ) === undefined
-  return { ...checked.site, hosts, balancers, services, sections, place: merged.place, isInherited }
+  const { name, packages, include } = checked
+  const [secondFile, place] = [files[1]?.path, merged.place]
+  return {
+    name,
+    hosts,
+    balancers,
+    packages,
+    include,
+    services,
+    sections,
+    secondFile,
+    place,
+    isInherited,
+  }
 }
 
 /** Returns the destination that a name means. The name may lack the user. */
@@ -189,9 +203,19 @@ export function labelOf(host: string): string {
   return host.replace(/^(ssh:\/\/)?([^@]*@)?/, '')
 }
 
-function hostsOf(hosts: z.output<typeof site>['hosts']): SiteHost[] {
+function hostsOf(hosts: z.output<typeof head>['hosts']): SiteHost[] {
   if (Array.isArray(hosts)) return [...new Set(hosts)].map(host => ({ destination: host }))
   return Object.entries(hosts).map(([host, own]) => {
     return { destination: host, name: own?.node?.name, bind: own?.cluster?.bind }
   })
+}
+
+function isHeadKey(key: string): boolean {
+  return Object.hasOwn(head.shape, key)
+}
+
+/** Returns the part of a map that has the wanted keys. It is empty if the value is no map. */
+function keysOf(value: unknown, isWanted: (key: string) => boolean): Record<string, unknown> {
+  const entries = isRecord(value) ? Object.entries(value) : []
+  return Object.fromEntries(entries.filter(([key]) => isWanted(key)))
 }

@@ -194,7 +194,8 @@ function isDatabase({ settings }: SiteService): boolean {
   return settings['image'] !== undefined && ((settings['volumes'] ?? []) as string[]).some(isWritable)
 }
 
-function poolOf({ name, domains, settings }: SiteService): string | undefined {
+/** Returns the name of a service's pool, as the application's file has it. */
+export function poolOf({ name, domains, settings }: SiteService): string | undefined {
   return (settings['pool'] as string | undefined) ?? (domains && name)
 }
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { balancer } from './balancer.ts'
 import { readSite, releaseFor, withSecrets } from './site.ts'
 
-const HEAD = 'site: { name: shop, hosts: [root@a, root@b] }\n'
+const HEAD = 'name: shop\nhosts: [root@a, root@b]\n'
 const HOSTS = ['a', 'b'].map((name, index) => {
   return {
     destination: `root@${name}`,
@@ -70,12 +70,12 @@ test('a secret is replaced once, and only in env', () => {
 })
 
 test.each([
-  ['{ command: x, env: { A: "${MISSING}" } }', /muster.yaml:3:.*MISSING is not set/],
+  ['{ command: x, env: { A: "${MISSING}" } }', /muster.yaml:4:.*MISSING is not set/],
   ['{ command: x, env: { A: "${EMPTY}" } }', /EMPTY is empty/],
-  ['{ command: x, domain: a.org }', /muster.yaml:3:.*did you mean "domains"/],
-  ['{ command: x, domains: "https://a.org" }', /muster.yaml:3:.*takes shop.example.org/],
-  ['{ command: x, hosts: c }', /c is not in site.hosts/],
-  ['{ command: x, scale: { min: 1, max: 2 } }', /muster.yaml:3:.*no traffic to follow/],
+  ['{ command: x, domain: a.org }', /muster.yaml:4:.*did you mean "domains"/],
+  ['{ command: x, domains: "https://a.org" }', /muster.yaml:4:.*takes shop.example.org/],
+  ['{ command: x, hosts: c }', /c is not one of the application's hosts/],
+  ['{ command: x, scale: { min: 1, max: 2 } }', /muster.yaml:4:.*no traffic to follow/],
   ['{ image: pg, volumes: ["data:/d"] }', /runs on one host/],
   ['{ build: { dockerfile: Dockerfile }, domains: a.org }', /"port" is missing/],
 ])('the service %s is refused before any connection', (service, message) => {
@@ -83,10 +83,10 @@ test.each([
 })
 
 test('a file for staging needs its own name, and its hosts replace those of production', () => {
-  const production = { path: 'muster.yaml', text: 'site: { name: shop, hosts: { a: } }\nservices: {}' }
+  const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
   const read = (text: string) => readSite([production, { path: 'staging.yaml', text }], {})
-  expect(() => read('site: { hosts: [b] }')).toThrow('needs a name of its own')
-  expect(read('site: { name: test, hosts: { b: } }').hosts).toEqual([{ destination: 'b' }])
+  expect(() => read('hosts: [b]')).toThrow('needs a name of its own')
+  expect(read('name: test\nhosts: { b: }').hosts).toEqual([{ destination: 'b' }])
 })
 
 test.each([
@@ -97,7 +97,7 @@ test.each([
   const deploy = (own: string) => {
     const files = [
       { path: 'muster.yaml', text: `${HEAD}services: { job: { command: x, ${live} } }` },
-      { path: 'staging.yaml', text: `site: { name: test }\nservices: { job: { ${own} } }` },
+      { path: 'staging.yaml', text: `name: test\nservices: { job: { ${own} } }` },
     ]
     return withSecrets(readSite(files, {}), { LIVE: 'a', TEST: 'b' }, () => 'DB=c')
   }

@@ -7,6 +7,7 @@ export {
   imageOf,
   isContainer,
   type PlacedHost,
+  poolOf,
   releaseFor,
   withSecrets,
 } from './site-release.ts'

@@ -102,7 +102,8 @@ asRoot(
       '-c',
       'id -un; cat version; exit 7',
     ])
-    expect(ran).toEqual({ status: 7, output: 'muster-shop\nv2' })
+    expect(ran.status).toBe(7)
+    expect(ran.output).toContain('muster-shop\nv2')
   },
 )
 
@@ -126,7 +127,7 @@ asRoot(
     site.commit('shop', 'v3')
     expect(await deploy(site, ['--dry-run'])).toContain('changed (the build)')
     await deploy(site)
-    await deploy(site, ['--back'])
+    expect(await site.muster('shop', ['rollback'])).toMatchObject({ status: 0 })
     await untilAllRun(site, [1, 2], 'v1')
     expect(await deploy(site, [], 2)).toContain('this deploy would bring it back')
     site.commit('shop', 'v3')
@@ -137,12 +138,12 @@ asRoot(
     await untilAllRun(site, [1, 2, 3], 'v3')
     // The new host has never built v1, but old pages can ask it.
     const script = ['run', 'web', '--host', site.tier.ip(3), '--', 'test', '-e', 'assets/v1.js']
-    expect(await site.muster('shop', script)).toEqual({ status: 0, output: '' })
+    expect(await site.muster('shop', script)).toMatchObject({ status: 0 })
     expect(await pidsOn(site, 2, 'shop_jobs')).toEqual(jobs)
     expect(site.migrations()).toEqual(['v1', 'v2-errors', 'v3', 'v3'])
     expect(await verdictOn(site.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
-    expect((await site.muster('shop', ['site', 'status'])).output).toMatch(/^shop +\w{12} +complete/m)
+    expect((await site.muster('shop', ['status'])).output).toMatch(/^shop +\w{12} +complete/m)
     const { report } = await apiRequest(site.agent(1).socket, 'GET /v1/report')
     expect(report).toMatchObject({ releases: [{ application: 'shop', commit: expect.any(String) }] })
     expect(report.lastApply).toBeUndefined() // its rollback would remove the pools
@@ -264,6 +265,6 @@ asRoot(
     const apps = join(site.agent(1).directory, 's/apps')
     const spy = `grep -rls 'second line' ${apps}/shop ${apps}/blog/releases; ls ${apps}/shop`
     const ran = await site.muster('blog', ['run', 'web', '--', 'sh', '-c', spy])
-    expect(ran.output).toMatch(/^ls: .*Permission denied\n$/)
+    expect(ran.output).toMatch(/^application blog\nls: .*Permission denied\n$/)
   },
 )

@@ -15,7 +15,7 @@ const FENCE = /^ *```(.*)\n([\s\S]*?)^ *```$/gm
 /** A fence such as `yaml compose` has the settings of another program. */
 const OTHER_FORMATS = ['compose', 'filebeat', 'kubernetes', 'scenario', 'traefik']
 /** A fence `yaml site` is a site file, or a part of one. The part gets these lines. */
-const SITE = { site: { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'] }, services: {} }
+const SITE = { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'], services: {} }
 
 const files = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'utf8' }).split('\0')
 const pages = files.filter(file => file.endsWith('.md'))

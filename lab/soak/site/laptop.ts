@@ -68,7 +68,9 @@ function siteFile(name: string, { balancers, servers, logUrl, repeatsPosts }: Si
     ],
   )
   return {
-    site: { name, hosts: ipsOf([...balancers, ...servers]), balancers: ipsOf(balancers) },
+    name,
+    hosts: ipsOf([...balancers, ...servers]),
+    balancers: ipsOf(balancers),
     services: Object.fromEntries(services),
     balancer: {
       address: ADDRESS,

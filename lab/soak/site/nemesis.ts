@@ -79,7 +79,7 @@ export class Nemesis {
 
   /** Repeats the command after a failure, as its message says. */
   async #changeKey(): Promise<void> {
-    const rotate = () => this.#command({ kind: 'key-change', hosts: [] }, 'site', 'keys', '--rotate')
+    const rotate = () => this.#command({ kind: 'key-change', hosts: [] }, 'keys', '--rotate')
     for (let tries = 1; (await rotate()) !== 0 && tries < 10; tries++) await pause(15_000)
   }
 

@@ -76,7 +76,6 @@ export {
   withoutQuoted,
 } from './sentences.ts'
 export { sentenceMaker, type Sentences } from './sentence-maker.ts'
-export { type SiteOptions, siteVariables, withSiteHints } from './site-hints.ts'
 export { Scope } from './scope.ts'
 export {
   hideSecrets,

@@ -1,7 +1,7 @@
 import { systemClock, type Timer } from '../../base/tools/index.ts'
 import { formatTime } from '../options/history-time.ts'
 import type { HostLine } from './log-source.ts'
-import { printVerbatim } from '../output/output.ts'
+import { print } from '../output/output.ts'
 import { printableLine } from '../output/table.ts'
 
 /** Prints the lines of several hosts in the order of their times, although some arrive late. */
@@ -18,7 +18,7 @@ export class LogPrinter {
   }
 
   print(lines: readonly HostLine[]): void {
-    if (lines.length > 0) printVerbatim(lines.map(this.#formatLine).join('\n'))
+    if (lines.length > 0) print(lines.map(this.#formatLine).join('\n'))
   }
 
   /** Prints new lines after `holdMs`, so that earlier lines of other hosts can still be sorted in. */

@@ -1,6 +1,6 @@
 import { readFile } from 'node:fs/promises'
 import { AgentUnreachableError, apiRequest, LateAnswerError } from '../../cluster/api/index.ts'
-import { hideSecrets, messageOf, poll, shell, withSiteHints } from '../../base/tools/index.ts'
+import { hideSecrets, messageOf, poll } from '../../base/tools/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { printMessage } from '../output/output.ts'
 import { unitState } from '../host/systemd.ts'
@@ -35,8 +35,10 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   const state = await unitState('muster')
   const isBusy = failure instanceof Error && failure.cause instanceof LateAnswerError
   if (isForbidden || isBusy || state === 'active') return
-  if (/^site:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
-    return printMessage(siteAdvice())
+  if (/^hosts:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
+    return printMessage(
+      "This is an application's folder, and this command is for one host. Type it on that host",
+    )
   if (state === undefined) return printMessage('To start an agent: muster up')
   const { loadConfig } = await import('../../config/index.ts')
   let problem = ''
@@ -51,12 +53,4 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   }
   const advice = 'To see why: systemctl status muster, and journalctl -u muster'
   printMessage(printableLines(hideSecrets(`The service of Muster is ${state}. ${advice}${problem}`)))
-}
-
-/** Returns the advice for a host's command that was typed in the folder of a site. */
-function siteAdvice(): string {
-  const typed = shell`muster ${process.argv.slice(2)}`
-  const command = withSiteHints(typed, {})
-  if (command === typed) return 'This is the folder of a site. Type that command on one of its hosts.'
-  return `This is the folder of a site. To ask its hosts: ${command}`
 }

@@ -18,6 +18,7 @@ export const command: CommandSpec = {
   ],
   examples: ['muster dashboard', 'muster dashboard --revoke anna'],
   connection: 'api',
+  remote: { changes: ({ revoke }) => (revoke === undefined ? undefined : 'cluster') },
   run: runDashboard,
 }
 

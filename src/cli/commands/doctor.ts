@@ -13,6 +13,7 @@ export const command: CommandSpec = {
   options: [],
   examples: ['muster doctor'],
   connection: 'api',
+  remote: {},
   run: runDoctor,
 }
 

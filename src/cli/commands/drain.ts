@@ -32,6 +32,7 @@ export const command: CommandSpec = {
     '4: refused, because too few servers would remain, or an address cannot move. 5: timed out.',
   examples: ['muster drain web-2 --reason "new disk" && ssh web-2 reboot', 'muster drain --undo web-2'],
   connection: 'api',
+  remote: { changes: ({ list }, [server]) => (list || server === undefined ? undefined : 'cluster') },
   run: (options, [server]) => runDrain(options as DrainOptions, server),
 }
 

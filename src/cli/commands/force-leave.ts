@@ -9,6 +9,7 @@ export const command: CommandSpec = {
   options: [option('--prune', 'remove it from the list of members')],
   examples: ['muster force-leave --prune web-7'],
   connection: 'rpc',
+  remote: { changes: () => 'cluster' },
   run: (options, [node = '']) => runForceLeave(options, node),
 }
 

@@ -25,6 +25,7 @@ export const command: CommandSpec = {
   notes: 'With a name, only records about this member, server, pool, service or address.',
   examples: ['muster history --at 12:03:07', 'muster history web-2 --since 10m'],
   connection: 'api',
+  remote: { takesService: true },
   run: (options, [name]) => runHistory(name, options),
 }
 

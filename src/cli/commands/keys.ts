@@ -25,6 +25,7 @@ export const command: CommandSpec = {
     '--rotate does not lock out a thief, who would get the new key, too: see docs/guides/keys.md.',
   examples: ['muster keys --rotate', 'muster keys --install - <new.key'],
   connection: 'rpc',
+  remote: { changes: ({ list }) => (list ? undefined : 'cluster') },
   run: runKeys,
 }
 

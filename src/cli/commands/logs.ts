@@ -40,6 +40,7 @@ export const command: CommandSpec = {
     'muster logs --everywhere --grep REQUEST_ID',
   ],
   connection: 'api',
+  remote: { takesService: true, allHosts: true },
   run: (options, [service]) => runLogs(service, options),
 }
 

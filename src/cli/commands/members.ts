@@ -36,6 +36,7 @@ export const command: CommandSpec = {
   ],
   examples: ['muster members --status alive --tag role=backend -o json'],
   connection: 'rpc',
+  remote: {},
   run: runMembers,
 }
 

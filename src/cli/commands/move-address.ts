@@ -34,6 +34,7 @@ export const command: CommandSpec = {
     'Exit status 0: the former active balancer has no connection left. 4: refused. 5: timed out; the connections stay.',
   examples: ['muster move-address', 'muster move-address lb-2 --address 10.0.0.50 --timeout 10m'],
   connection: 'api',
+  remote: { changes: () => 'cluster' },
   run: (options, [to]) => runMove(options as MoveOptions, to),
 }
 

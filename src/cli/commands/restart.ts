@@ -44,6 +44,11 @@ export const command: CommandSpec = {
     'muster restart web-2:20417',
   ],
   connection: 'api',
+  remote: {
+    takesService: true,
+    allHosts: true,
+    changes: (_, [name]) => (name?.includes(':') ? 'cluster' : 'service'),
+  },
   run: (options, [service = '']) => runRestart(options as RestartOptions, service),
 }
 

@@ -2,70 +2,37 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
-import { hintFor, shellQuote, systemProgram, type SiteOptions } from '../../base/tools/index.ts'
+import { shellQuote, systemProgram } from '../../base/tools/index.ts'
 import { apiRequest, type ServiceContext } from '../../cluster/api/index.ts'
-import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { FILE_OPTION, hasSiteFile, loadSite, Session } from '../site/session.ts'
-import { connectTo, HOST_OPTION } from './site.ts'
 
 export const command: CommandSpec = {
-  options: [FILE_OPTION, HOST_OPTION],
+  options: [],
   notes:
     "The command gets the service's user, folder and variables, or a new container of its image. It gets your input, and its exit status is passed on.\n" +
-    'In the folder of a site, it runs on a host of the service. Elsewhere, it runs on this host.',
+    "In an application's folder, it runs on a host of the service. Elsewhere, it runs on this host.",
   examples: [
     'muster run web -- python manage.py shell',
     'muster run db -- pg_dump -h 10.0.0.2 shop > shop.sql',
   ],
   connection: 'none',
+  remote: { takesService: true, needsServiceHost: true, changes: () => 'service' },
   printsJson: false,
-  async run(options: ApiOptions & SiteOptions, _args, parsed) {
+  async run(options: ApiOptions, _args, parsed) {
     const { args, program = [] } = splitAtDashes(parsed)
     const [service] = args
     if (service === undefined || args.length > 1 || program.length === 0)
       throw new UsageError('write the service, then --, then the command: muster run web -- ls -l')
-    process.exitCode = hasSiteFile()
-      ? await runOnSite(service, program, options)
-      : await runHere(service, program, options)
+    process.exitCode = await runHere(service, program, options)
   },
 }
 
 /** These variables would change how `docker` itself runs, so they are its arguments. All others stay out of `ps`. */
 const DOCKERS_OWN =
   /^(PATH|HOME|LD_\w+|GO(DEBUG|GC|MAXPROCS|MEMLIMIT|TRACEBACK)|DOCKER_(API_VERSION|CERT_PATH|CLI_\w+|CONFIG|CONTENT_TRUST(_SERVER)?|CONTEXT|CUSTOM_HEADERS|DEFAULT_PLATFORM|HOST|TLS(_VERIFY)?))$/
-
-async function runOnSite(
-  name: string,
-  program: readonly string[],
-  options: SiteOptions,
-): Promise<number> {
-  const site = loadSite(options)
-  const service = site.services.find(other => other.name === name)
-  if (service === undefined)
-    throw new UsageError(
-      `the site has no service ${name}${hintFor(
-        name,
-        site.services.map(other => other.name),
-      )}`,
-    )
-  using session = new Session()
-  const connection = await connectTo(session, site, service.hosts, options)
-  // In the root folder, no file of a site can be.
-  return await connection.interact([
-    'env',
-    '-C',
-    '/',
-    'muster',
-    'run',
-    fullNameOf(site.name, name),
-    '--',
-    ...program,
-  ])
-}
 
 async function runHere(
   service: string,

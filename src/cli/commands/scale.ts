@@ -28,6 +28,10 @@ export const command: CommandSpec = {
     'muster scale web --auto',
   ],
   connection: 'api',
+  remote: {
+    takesService: true,
+    changes: ({ auto }, [, number]) => (auto || number !== undefined ? 'service' : undefined),
+  },
   run: (options, [name, number]) => runScale(options as ScaleOptions, name, number),
 }
 

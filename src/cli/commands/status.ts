@@ -21,6 +21,7 @@ export const command: CommandSpec = {
   options: [],
   examples: ['muster status -o json'],
   connection: 'api',
+  remote: {},
   run: runStatus,
 }
 

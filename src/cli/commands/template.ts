@@ -1,5 +1,5 @@
 import { loadConfig } from '../../config/index.ts'
-import { formatOf, type OutputOptions, printVerbatim, printJson } from '../output/output.ts'
+import { formatOf, type OutputOptions, print, printJson } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -31,7 +31,7 @@ export async function runTemplate(options: TemplateOptions, name = 'slots'): Pro
   const { builtInTemplate } = await import('../../agent/index.ts')
   const template = await builtInTemplate(name)
   if (formatOf(options) === 'json') printJson({ name, template })
-  else printVerbatim(template.trimEnd())
+  else print(template.trimEnd())
 }
 
 async function printData(options: TemplateOptions): Promise<void> {
@@ -42,7 +42,5 @@ async function printData(options: TemplateOptions): Promise<void> {
   if (formatOf(options) === 'json') return printJson(values)
   const { stringify } = await import('yaml')
   const pool = 'the same pools by name: {{#each pool.web.servers}}'
-  printVerbatim(
-    `${HEAD}\n${stringify(Object.assign({}, values, { pool }), { lineWidth: 0 }).trimEnd()}`,
-  )
+  print(`${HEAD}\n${stringify(Object.assign({}, values, { pool }), { lineWidth: 0 }).trimEnd()}`)
 }

@@ -18,6 +18,7 @@ export const command: CommandSpec = {
     '1: something is wrong, or the name is unknown.',
   examples: ['muster why web-2', 'muster why 10.0.0.7:3000'],
   connection: 'api',
+  remote: { takesService: true },
   run: (options, [name]) => runWhy(name, options),
 }
 

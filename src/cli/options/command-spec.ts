@@ -1,4 +1,4 @@
-import { type Command, Option } from 'commander'
+import { type Command, Option, type OptionValues } from 'commander'
 
 /** The options and the code of a command. Its name and description are in `program.ts`. */
 export interface CommandSpec {
@@ -10,8 +10,8 @@ export interface CommandSpec {
   readonly examples: readonly string[]
   /** How the command connects to the agent, if at all. `rpc` is Serf's RPC. */
   readonly connection: 'api' | 'rpc' | 'none'
-  /** True if the options after its first argument belong to another command. */
-  readonly passesOptionsOn?: true
+  /** Set if the command runs on the application's hosts when it is typed in an application's folder. */
+  readonly remote?: Remote
   /** False if the command has no `-o`. */
   readonly printsJson?: false
   /**
@@ -19,6 +19,26 @@ export interface CommandSpec {
    * exit status.
    */
   readonly run: (options: object, args: readonly string[], parsed: Command) => Promise<void>
+}
+
+/** Describes how a command runs on the hosts of an application. */
+export interface Remote {
+  /** True if the first argument can be a service, by its name in the application's file. */
+  readonly takesService?: true
+  /** True if the command gets `--all-hosts`, unless the user names a host. */
+  readonly allHosts?: true
+  /** True if it must run on a host of that service. Default: on a balancer, if one answers. */
+  readonly needsServiceHost?: true
+  /** Tells what the command changes: the service in its first argument, or the whole cluster. */
+  readonly changes?: (
+    options: OptionValues,
+    args: readonly string[],
+  ) => 'service' | 'cluster' | undefined
+}
+
+/** Makes the option that chooses a second file of the application. */
+export function fileOption(flags = '-f, --file <FILE>'): Option {
+  return option(flags, 'merge this file over muster.yaml, such as staging.yaml (default: MUSTER_FILE)')
 }
 
 /** @param flags as Commander takes them, such as `-n, --number <COUNT>` */

@@ -1,6 +1,6 @@
 import { constants } from 'node:os'
 import type { Agent } from '../../agent/index.ts'
-import { hideSecrets, messageOf, withSiteHints } from '../../base/tools/index.ts'
+import { hideSecrets, messageOf } from '../../base/tools/index.ts'
 import { printableLines } from './table.ts'
 
 export const EXIT = {
@@ -68,7 +68,7 @@ export function errorText(thrown: unknown): string {
 
 /** Prints an error without secrets, and sets the exit status. Does not end the process. */
 export function fail(thrown: unknown): void {
-  process.stderr.write(`muster: ${withSiteHints(printableLines(hideSecrets(errorText(thrown))))}\n`)
+  process.stderr.write(`muster: ${printableLines(hideSecrets(errorText(thrown)))}\n`)
   process.exitCode = exitCodeOf(thrown)
 }
 

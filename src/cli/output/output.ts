@@ -1,4 +1,3 @@
-import { withSiteHints } from '../../base/tools/index.ts'
 import { EXIT } from './exit.ts'
 import { UsageError } from './usage-error.ts'
 
@@ -21,13 +20,8 @@ export function parseFormat(text: string): Format {
   throw new UsageError(`-o: "${text}" is not a format; use text or json`)
 }
 
-/** Prints a result for people to standard output. */
+/** Prints a result to standard output. */
 export function print(text: string): void {
-  printVerbatim(withSiteHints(text))
-}
-
-/** Prints data to standard output, such as the lines of a log. No hint in it is changed. */
-export function printVerbatim(text: string): void {
   exitOnOutputError()
   process.stdout.write(`${text}\n`)
 }
@@ -48,12 +42,12 @@ const BROKEN_PIPE = 141
 
 /** Prints data as JSON. `compact` gives one line, for output with many records. */
 export function printJson(value: unknown, style: 'indented' | 'compact' = 'indented'): void {
-  printVerbatim(style === 'compact' ? JSON.stringify(value) : JSON.stringify(value, undefined, 2))
+  print(style === 'compact' ? JSON.stringify(value) : JSON.stringify(value, undefined, 2))
 }
 
 /** Prints a message for people to standard error. */
 export function printMessage(text: string): void {
-  process.stderr.write(`${withSiteHints(text)}\n`)
+  process.stderr.write(`${text}\n`)
 }
 
 /** Prints `data` with `-o json`, and otherwise `sentence` on standard error. */

@@ -1,4 +1,4 @@
-import { formatOf, type OutputOptions, printVerbatim, printMessage } from './output.ts'
+import { formatOf, type OutputOptions, print, printMessage } from './output.ts'
 import { printable, printableLines } from './table.ts'
 
 /**
@@ -21,7 +21,7 @@ export function printerFor(options: OutputOptions): Printer {
   const oneLine = (line: string) => line.split('\t').map(printable).join('\t')
   return {
     data: (line, payload = new Uint8Array()) =>
-      printVerbatim(oneLine(line) + printableLines(Buffer.from(payload).toString())),
+      print(oneLine(line) + printableLines(Buffer.from(payload).toString())),
     message: line => printMessage(oneLine(line)),
   }
 }

@@ -7,7 +7,7 @@ import {
   type ReportPool,
   type ReportServer,
 } from '../../cluster/api/index.ts'
-import { formatAge, formatCount, withSiteHints } from '../../base/tools/index.ts'
+import { formatAge, formatCount } from '../../base/tools/index.ts'
 import { failureLines, failuresTitle } from './failures-text.ts'
 import { localIso } from './local-time.ts'
 import { formatTable, printable } from './table.ts'
@@ -99,7 +99,7 @@ export function sourceText({ atMs, report: { name, node, hears } }: ReportMoment
 
 /** Replaces the control characters in a line, cuts it to the terminal's width, and colours it. */
 export function lineText({ text, style }: TopLine, columns: number, hasColour: boolean): string {
-  const shown = cut(withSiteHints(text), Math.min(columns, LINE_CHARACTERS_MAX))
+  const shown = cut(text, Math.min(columns, LINE_CHARACTERS_MAX))
   return hasColour && style !== undefined ? `\u001b[${STYLES[style]}m${shown}\u001b[0m` : shown
 }
 

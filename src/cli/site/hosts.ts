@@ -201,7 +201,7 @@ export function ringProblemOf(hosts: readonly FoundHost[]): string | undefined {
   const twin = members.find(
     ({ node }, index) => members.findIndex(other => other.node === node) < index,
   )
-  if (twin !== undefined) return `two entries of site.hosts lead to the member ${twin.node}`
+  if (twin !== undefined) return `two entries of "hosts" lead to the member ${twin.node}`
   const lacksKey = hosts.length > 1 && first !== undefined && first.ringKey === undefined
   return lacksKey
     ? `the ring of ${first.label} has no key, so its agents cannot ask each other. See docs/guides/keys.md`
@@ -230,7 +230,7 @@ export async function setUp(
   const named = holders.find(({ destination }) => work.site.balancers?.includes(destination))
   if (named === undefined && holders[0] !== undefined)
     throw new Error(
-      `it needs the balancer key. If ${holders[0].destination} is your balancer, name it in site.balancers, too`,
+      `it needs the balancer key. If ${holders[0].destination} is your balancer, name it in "balancers", too`,
     )
   const { frontends } = (work.site.sections['balancer'] ?? {}) as {
     frontends?: { http?: { bind?: unknown } }

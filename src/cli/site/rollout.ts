@@ -11,13 +11,14 @@ import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
 import { releaseLines } from '../output/deploy-text.ts'
 import { UsageError } from '../output/usage-error.ts'
+import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
 import type { Member, SiteHosts, Target } from './site-hosts.ts'
 
 export interface RolloutOptions {
   readonly atOnce: number | undefined
   readonly watchFor: number | undefined
-  /** True for `--back`: no migration runs, and the databases stay as they are. */
+  /** True for a rollback: no migration runs, and the databases stay as they are. */
   readonly isBack: boolean
   /** The databases that may restart or stop. */
   readonly mayRestart: (service: string) => boolean
@@ -63,7 +64,7 @@ export async function rollOut(
   const refused = touched.filter(name => !options.mayRestart(name))
   if (refused.length > 0)
     throw new UsageError(
-      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it: muster deploy${refused.map(name => shell` --restart ${name}`).join('')}`,
+      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it: muster deploy${refused.map(name => shell` --restart ${name}`).join('')}${fileOptionOf(site)}`,
     )
   // The build may have taken minutes, in which another deploy has come.
   await hosts.refresh()
@@ -196,7 +197,9 @@ async function runJob(
       ? 'the agent that ran it has stopped'
       : `stopped by ${report.stoppedBy ?? 'you'}`
   const hint =
-    failedService && shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m`
+    failedService &&
+    shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m` +
+      fileOptionOf(site)
   terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
   if (report.release !== undefined)
     terminal.say(
@@ -234,7 +237,7 @@ function printEvent(
     }
     case 'not-tried':
       return terminal.say(
-        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster deploy --back`,
+        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.site)}`,
       )
     case 'going-back':
       return terminal.say('going back')

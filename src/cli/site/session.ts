@@ -1,38 +1,8 @@
-/** Reads the site in the current folder, and connects to its hosts. */
-import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { join } from 'node:path'
 import { messageOf } from '../../base/tools/index.ts'
-import { readSite, type Site } from '../../config/site.ts'
-import { option } from '../options/command-spec.ts'
-import { UsageError } from '../output/usage-error.ts'
 import { Connection, ConnectionError } from './ssh.ts'
-
-export const SITE_FILE = 'muster.yaml'
-export const FILE_OPTION = option(
-  '-f, --file <FILE>',
-  `a second file, such as staging.yaml; it is merged over ${SITE_FILE}`,
-)
-
-/** Returns the paths of the site's files. */
-export function filesOf({ file }: { readonly file?: string | undefined }): string[] {
-  return file === undefined || resolve(file) === resolve(SITE_FILE) ? [SITE_FILE] : [SITE_FILE, file]
-}
-
-/** True if the current folder has the file of a site, and not that of a host. */
-export function hasSiteFile(): boolean {
-  return existsSync(SITE_FILE) && /^(\{\s*)?["']?site["']? *:/m.test(readFileSync(SITE_FILE, 'utf8'))
-}
-
-/** @throws UsageError, ConfigError */
-export function loadSite(options: { readonly file?: string | undefined }): Site {
-  const files = filesOf(options).map(path => {
-    if (!existsSync(path))
-      throw new UsageError(`there is no ${path} here. Run this in the application's folder`)
-    return { path, text: readFileSync(path, 'utf8') }
-  })
-  return readSite(files, process.env)
-}
 
 /** Owns the connections and the temporary files of one command. */
 export class Session implements Disposable {

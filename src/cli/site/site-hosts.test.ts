@@ -34,7 +34,7 @@ async function find(agents: Record<string, object | undefined>, balancers: reado
     },
   })
   const names = Object.keys(agents)
-  const text = JSON.stringify({ site: { name: 'shop', hosts: names, balancers }, services: {} })
+  const text = JSON.stringify({ name: 'shop', hosts: names, balancers, services: {} })
   const session = { connectAll: async () => new Map(names.map(name => [name, connectionTo(name)])) }
   const work = {
     site: readSite([{ path: 'muster.yaml', text }], {}),

@@ -36,6 +36,7 @@ import {
   setUp,
   survey,
 } from './hosts.ts'
+import { fileOptionOf } from './files.ts'
 import type { Session } from './session.ts'
 import { buildImage, type Source } from './source.ts'
 
@@ -80,7 +81,7 @@ export class SiteHosts {
         return await survey(host, connection, work)
       const hasOthers = [...connections.values()].some(other => !(other instanceof Error))
       throw new Error(
-        `${connection?.message}${hasOthers ? shell`\nTo go on without it: muster deploy --skip ${host.label}` : ''}`,
+        `${connection?.message}${hasOthers ? shell`\nTo go on without it: muster deploy --skip ${host.label}` + fileOptionOf(work.site) : ''}`,
       )
     })
     const hosts = new SiteHosts(found, skipped, work)
@@ -157,14 +158,14 @@ export class SiteHosts {
     )
     return [
       strangers.length > 0 &&
-        `${joinNames(strangers.map(({ name }) => name))} is a balancer of this ring, but gets no routes, because it is skipped or not in site.hosts`,
+        `${joinNames(strangers.map(({ name }) => name))} is a balancer of this ring, but gets no routes, because it is skipped or not in "hosts"`,
       members.length > 1 &&
         open.length > 0 &&
         `balancers reach ${joinNames(open.map(({ label }) => label))} at a public address, in plain HTTP. Whoever is on that way can read the requests. Give the hosts a private network or WireGuard, and its addresses as cluster.bind`,
       this.#skipped.length > 0 &&
         `when ${joinNames(this.#skipped.map(labelOf))} is back, repeat this command without --skip`,
       dropped.length > 0 &&
-        `${joinNames(dropped)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in site.hosts, and leave it out of the hosts of each service`,
+        `${joinNames(dropped)} is no longer in the file, and gets no more requests. If that host still runs, so do its servers: run muster leave there. If it has other applications, keep it in "hosts", and leave it out of the hosts of each service`,
     ].filter(note => note !== false)
   }
 
@@ -296,7 +297,7 @@ export class SiteHosts {
     )
     if (lacking.length > 0)
       throw new UsageError(
-        `${joinNames(lacking.map(({ label }) => label))} never had release ${found.release}. Leave that out with --skip, or deploy its commit again: ${shell`git checkout ${found.commit ?? 'COMMIT'} && muster deploy`}`,
+        `${joinNames(lacking.map(({ label }) => label))} never had release ${found.release}. Leave that out with --skip, or deploy its commit again: ${shell`git checkout ${found.commit ?? 'COMMIT'} && muster deploy`}${fileOptionOf(this.#work.site)}`,
       )
     return { id: found.release, commit: found.commit }
   }
@@ -307,7 +308,7 @@ export class SiteHosts {
     return lists.sort((a, b) => (b[0]?.number ?? 0) - (a[0]?.number ?? 0))[0] ?? []
   }
 
-  /** After `--back`, the repository still has the bad commit. A new secret or host must not bring it back. */
+  /** After a rollback, the repository still has the bad commit. A new secret or host must not bring it back. */
   #refuseUndone(commit: string): void {
     const [running, undone] = this.#deploys()
     const isUndone = running?.keepsDatabases && running.commit !== commit && undone?.commit === commit

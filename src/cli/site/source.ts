@@ -27,7 +27,7 @@ export interface Source {
 }
 
 /**
- * Copies the last commit of the current folder, and `site.include`. The site's own files are left out, so a
+ * Copies the last commit of the current folder, and `include`. The site's own files are left out, so a
  * new host or a new number of replicas needs no build.
  * @param isDirty true takes the files as they are now, except those that git ignores
  * @throws UsageError, ProgramError
@@ -72,7 +72,7 @@ export async function collectSource(
   }
   for (const path of site.include) {
     if (!existsSync(path))
-      throw new UsageError(`site.include: there is no ${path}. Make it before the deploy`)
+      throw new UsageError(`include: there is no ${path}. Make it before the deploy`)
     copy(path)
   }
   for (const path of own.filter(name => !name.startsWith('..')))

@@ -78,7 +78,7 @@ export const OPERATIONS = {
     const ring = await observeRing(options)
     if (ring?.state === 'silent')
       throw new Error(
-        `${hostname()} cannot reach ${ring.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 29999 between the hosts. If they have other addresses for each other, write those as cluster.bind in site.hosts`,
+        `${hostname()} cannot reach ${ring.peer}. Open the ports 7946 (TCP and UDP), 7947 and 20000 to 29999 between the hosts. If they have other addresses for each other, write those as cluster.bind in "hosts"`,
       )
     await configureHost(options).catch((failure: unknown) => {
       // Its message says that nothing was changed, but packages were installed.

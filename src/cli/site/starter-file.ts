@@ -26,15 +26,15 @@ export function starterFile(
       .replace(/[^a-z0-9]+/g, '-')
       .replace(/^[^a-z]+/, '')
       .slice(0, 24)
-      .replace(/-$/, '') || 'site'
-  const site = { name, hosts, ...(packages.length > 0 && { packages }) }
+      .replace(/-$/, '') || 'app'
+  const head = { name, hosts, ...(packages.length > 0 && { packages }) }
   const all = {
     ...services,
     ...(services['web'] && { web: { ...services['web'], domains: [domain] } }),
   }
   return {
     from,
-    text: stringify({ site, services: all }, { aliasDuplicateObjects: false, lineWidth: 0 }),
+    text: stringify({ ...head, services: all }, { aliasDuplicateObjects: false, lineWidth: 0 }),
   }
 }
 

@@ -2,7 +2,6 @@
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { type SiteOptions, withSiteHints } from '../../base/tools/index.ts'
 import { printableLines } from '../output/table.ts'
 
 /** A shorter secret could be any word of the output. */
@@ -16,19 +15,13 @@ export class Terminal {
   /** The file with the whole output of the last deploy. Undefined if it cannot be written. */
   logPath: string | undefined
   readonly #isVerbose: boolean
-  readonly #site: SiteOptions
   readonly #width: number
   #secrets: readonly string[] = []
   #hasProgress = false
 
   /** @param labels the names that stand before lines */
-  constructor(
-    application: string,
-    labels: readonly string[],
-    options: SiteOptions & { readonly verbose?: boolean },
-  ) {
+  constructor(application: string, labels: readonly string[], options: { readonly verbose?: boolean }) {
     this.#isVerbose = options.verbose === true
-    this.#site = options
     this.#width = Math.max(...labels.map(label => label.length))
     try {
       const path = join(cacheFolder(), `deploy-${application}.log`)
@@ -50,7 +43,7 @@ export class Terminal {
 
   /** Prints lines that stay. @param label the host that they are about */
   say(text: string, label?: string): void {
-    const lines = this.#log(withSiteHints(this.safe(text), this.#site), label)
+    const lines = this.#log(this.safe(text), label)
     this.#showProgress('')
     process.stderr.write(`${lines}\n`)
   }

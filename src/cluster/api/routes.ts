@@ -51,7 +51,7 @@ const range = z
   .describe('The time up to now. Default: `1h`.')
 const shownPool = params.subject.describe('The name of a pool. Default: all together.')
 const deployNumber = params.wholeNumber(z.int().min(1))
-const application = params.text.describe('The name of an application, as in `site.name`.')
+const application = params.text.describe('The name of an application, as in its file.')
 const offeredRelease = z.string().regex(/^[0-9a-f]{12}$/, 'takes the id of a release')
 const releaseId = params.text.describe('The `id` that the start of the run has returned.')
 const keyUser = params.text

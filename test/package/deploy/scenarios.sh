@@ -24,7 +24,7 @@ browse() {
 }
 
 # The command prints the bytes that it has sent to each host. This adds its seconds, and keeps its exit status.
-deploy='start=$(date +%s); muster deploy "$@"; echo $? >~/status; echo "status $(cat ~/status) after $(($(date +%s) - start)) s"'
+deploy='start=$(date +%s); muster "${@:-deploy}"; echo $? >~/status; echo "status $(cat ~/status) after $(($(date +%s) - start)) s"'
 
 expect() { # expect STATUS VERSION: checks how the deploy has ended, and what all servers and workers run now
   [ "$(cat ~/status)" = "$1" ] || fail "the deploy has NOT ended with status $1"
@@ -33,12 +33,12 @@ expect() { # expect STATUS VERSION: checks how the deploy has ended, and what al
       process.exit(version === process.argv[1] && secret === process.env.SECRET ? 0 : 1)' "$2" ||
       fail "a server has NOT version $2, or not the secret"
   done
-  for host in $(sed -n 's/^  hosts: \[\(.*\)\]/\1/p' muster.yaml | tr -d ,); do
+  for host in $(sed -n 's/^hosts: \[\(.*\)\]/\1/p' muster.yaml | tr -d ,); do
     [ "$(ssh "$host" "for pid in \$(pgrep -fx '$worker'); do sudo cat /proc/\$pid/cwd/version; done")" = "$2" ] || fail "$host has NOT one worker with version $2"
   done
 }
 
-under_load() { # under_load TITLE STATUS VERSION [OPTION…]
+under_load() { # under_load TITLE STATUS VERSION [COMMAND]
   printf '\n=== %s: %s\n' "$application" "$1"
   title=$1 status=$2 wanted=$3
   shift 3
@@ -89,19 +89,18 @@ for application in ${*:-code image}; do
   commit 5
   under_load 'version 5' 0 5
   if [ "$application" = code ]; then
-    muster deploy --back
+    muster rollback
     muster deploy 2>&1 | grep 'would bring it back' || fail 'a deploy has brought the bad commit BACK'
-    muster deploy --back
+    muster rollback
   fi
   SECRET="a new \"secret\", with 'ü', \$HOME, \\ and
 a second line"
   under_load 'a changed secret' 0 5
   SECRET=first-secret
-  muster deploy --back --dry-run 2>&1 | grep 'earlier values: SECRET$' || fail 'the old secret would come back SILENTLY'
-  muster status 2>&1 | grep 'hosts: muster site status' || fail 'the laptop is NOT told how to ask the hosts'
-  muster site why nobody 2>&1 | grep 'muster site members' || fail 'a hint does NOT work on the laptop'
-  under_load '--back' 0 5 --back
-  sed -i 's/^  hosts: .*/  hosts: [lb-1, web-1, web-2]/' muster.yaml
+  muster rollback --dry-run 2>&1 | grep 'earlier values: SECRET$' || fail 'the old secret would come back SILENTLY'
+  muster why nobody 2>&1 | grep 'muster members' || fail 'a hint does NOT work on the laptop'
+  under_load 'a rollback' 0 5 rollback
+  sed -i 's/^hosts: .*/hosts: [lb-1, web-1, web-2]/' muster.yaml
   under_load 'a third host' 0 5
   echo "// another build, for $application" >>~/muster/dist/main.js
   # web-2 is as after a power cut in its last upgrade.
@@ -114,7 +113,7 @@ a second line"
   done
 
   [ "$(muster run web -- cat version)" = 5 ] || fail 'muster run does NOT work'
-  servers=$(muster site status | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
+  servers=$(muster status | awk -v pool="${application}_web" '$1 == pool && $3 ~ /^10.0.0.[23]:/ { print $3 }')
   for server in ${servers:?}; do is_closed "$server"; done
   [ "$application" = code ] || continue
   is_closed 10.0.0.2:5432

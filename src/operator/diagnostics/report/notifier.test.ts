@@ -59,7 +59,6 @@ function ring() {
       eventLog: { append: () => undefined } as never,
       file,
       command: () => command,
-      isSite: () => true,
     })
     await notifier.load()
     return notifier
@@ -228,7 +227,7 @@ test('requests of a quiet site that fail far apart add up, and the end waits for
   expect(messages()).toEqual(['lb-1 outage +web', 'lb-1 ok -web'])
 })
 
-test('a chat message says each thing once, and its hints work in the folder of the site', async () => {
+test('a chat message says each thing once', async () => {
   const { start, stay, path } = ring()
   const all = [await start('lb-1')]
   await stay(all, 14, { alerts: ['web-2', 'pool web is empty: web-2. See: muster why web'] })
@@ -237,7 +236,7 @@ test('a chat message says each thing once, and its hints work in the folder of t
     .trim()
     .split('\n')
     .map(line => JSON.parse(line).text)
-  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster site why web')
+  expect(texts[0]).toBe('lb-1: pool web is empty: web-2. See: muster why web')
   // The summary of an outage can be about an earlier alert, so it is no repetition.
   expect(texts[1]).toMatch(/^lb-1: A title\.\ndisk\nResolved: web-2 crashed\./)
 })
@@ -267,11 +266,11 @@ test('the message about an end counts the failed requests of its own fault, but 
   expect(ofWeb).toMatch(/Resolved: web-2 crashed\.\\nNo trouble is known/)
 })
 
-test('in the body of a mail, a command has no full stop, and works in the folder of the site', async () => {
+test('in the body of a mail, a command has no full stop', async () => {
   const { start, stay, path } = ring()
   const all = [await start('lb-1', `echo "$NOTIFY_DETAIL" >> ${path}`)]
   await stay(all, 14, { alerts: ['See: muster why a', 'See: muster why b'] })
-  expect(readFileSync(path, 'utf8')).toBe('See: muster site why a – See: muster site why b\n')
+  expect(readFileSync(path, 'utf8')).toBe('See: muster why a – See: muster why b\n')
 })
 
 test('the message about an end does not report an error that has only just begun', async () => {

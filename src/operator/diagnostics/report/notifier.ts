@@ -17,7 +17,6 @@ import {
   say,
   type StateFile,
   withoutQuoted,
-  withSiteHints,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { ReportedAlert } from '../alerts/facts.ts'
@@ -59,8 +58,6 @@ interface NotifierDeps {
   readonly file: Pick<StateFile<Notified>, 'read' | 'write'>
   /** The setting `notify` that is in force. */
   readonly command: () => string | undefined
-  /** True if `muster deploy` has put an application here. Then the readers of a message use `muster site`. */
-  readonly isSite: () => boolean
 }
 
 /**
@@ -252,13 +249,7 @@ export class Notifier {
     const kept = before.filter(alert => !ended.includes(alert))
     const alerts = [...kept, ...begun.map(({ id, pastTitle }) => ({ id, title: pastTitle }))]
     const words = wordsOf(state, statusOf(alerts), begun.filter(isAlert), ended.filter(isAlert))
-    const forReader = (text: string) => (this.#deps.isSite() ? withSiteHints(text, {}) : text)
-    const message = {
-      ...words,
-      node,
-      text: `${node}: ${forReader(words.text)}`,
-      detail: forReader(words.detail),
-    }
+    const message = { ...words, node, text: `${node}: ${words.text}` }
     const env = {
       NOTIFY_STATUS: message.status,
       NOTIFY_STATUS_BEFORE: statusOf(before),

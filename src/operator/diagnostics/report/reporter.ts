@@ -153,7 +153,6 @@ export class Reporter {
       node: serf.local().name,
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
-      isSite: () => deps.releases() !== undefined,
     })
     this.#gaps = new Gaps({
       clock,

@@ -1,7 +1,6 @@
-site:
-  name: code
-  hosts: [lb-1, web-1]
-  packages: [gunicorn, python3-django, python3-psycopg2]
+name: code
+hosts: [lb-1, web-1]
+packages: [gunicorn, python3-django, python3-psycopg2]
 services:
   web:
     build: &build mkdir assets && cp version "assets/$(cat version).js"

@@ -1,6 +1,5 @@
-site:
-  name: image
-  hosts: [lb-1, web-1]
+name: image
+hosts: [lb-1, web-1]
 services:
   web:
     build: { dockerfile: Dockerfile }

@@ -1,0 +1,77 @@
+/** Finds and reads the application's files in the current folder. */
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { dirname, resolve } from 'node:path'
+import { parseDocument } from 'yaml'
+import { shell } from '../../base/tools/index.ts'
+import { readSite, type Site } from '../../config/site.ts'
+import { printMessage } from '../output/output.ts'
+import { UsageError } from '../output/usage-error.ts'
+
+export const SITE_FILE = 'muster.yaml'
+/** A larger file is something else, such as a lock file. */
+const FILE_BYTES_MAX = 256 * 1024
+
+export interface FileOptions {
+  readonly file?: string | undefined
+}
+
+/** Returns the file that `--file` or MUSTER_FILE names. */
+export function secondFileOf({ file }: FileOptions): string | undefined {
+  return file ?? process.env['MUSTER_FILE']
+}
+
+/** Returns the paths of the application's files. @throws UsageError */
+export function filesOf(options: FileOptions): string[] {
+  const file = secondFileOf(options)
+  if (file === undefined || resolve(file) === resolve(SITE_FILE)) return [SITE_FILE]
+  // `filesWithOwnHosts` must find it.
+  if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
+    throw new UsageError(
+      `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} takes a .yaml file beside ${SITE_FILE}, not "${file}"`,
+    )
+  return [SITE_FILE, file]
+}
+
+/** True if the current folder has the file of an application, and not that of a host. */
+export function hasSiteFile(): boolean {
+  return keysIn(SITE_FILE).length > 0
+}
+
+/** Lists the second files that may lead to another cluster, such as that of staging. */
+export function filesWithOwnHosts(): string[] {
+  return readdirSync('.').filter(
+    path => isYaml(path) && path !== SITE_FILE && keysIn(path).length === 2,
+  )
+}
+
+/** Reads the application's files, and prints its name. @throws UsageError, ConfigError */
+export function loadSite(options: FileOptions): Site {
+  const files = filesOf(options).map(path => {
+    if (!existsSync(path))
+      throw new UsageError(`there is no ${path} here. Run this in the application's folder`)
+    return { path, text: readFileSync(path, 'utf8') }
+  })
+  const site = readSite(files, process.env)
+  const needsOption = options.file !== undefined && site.secondFile !== undefined
+  printMessage(
+    `application ${site.name}${needsOption ? `; its commands need${fileOptionOf(site)}` : ''}`,
+  )
+  return site
+}
+
+/** Returns the end of each command in a hint. Without it, a hint about staging would act on production. */
+export function fileOptionOf({ secondFile }: Site): string {
+  return secondFile === undefined ? '' : shell` --file ${secondFile}`
+}
+
+function isYaml(path: string): boolean {
+  return /\.ya?ml$/.test(path)
+}
+
+/** Returns those of the keys `name` and `hosts` that a file has, also if it has errors. */
+function keysIn(path: string): string[] {
+  const stats = statSync(path, { throwIfNoEntry: false })
+  if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return []
+  const document = parseDocument(readFileSync(path, 'utf8'))
+  return ['name', 'hosts'].filter(key => document.has(key))
+}

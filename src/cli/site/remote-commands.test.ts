@@ -1,0 +1,85 @@
+/** Runs the real program in an application's folder. Its `ssh` only prints what a host would run; test/e2e has the real one. */
+import { spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test } from 'vitest'
+import { MUSTER } from '../../../lab/harness/programs.ts'
+
+const PRODUCTION = `name: shop
+hosts: [root@a, root@b]
+balancers: [b]
+services:
+  web: { command: x, domains: a.org }
+  a: { command: x, hosts: [a] }`
+const STAGING = 'name: shop-staging\nhosts: [root@s]'
+const SSH = `#!/bin/sh
+for last; do :; done
+case "$1 $last" in
+  -M*) echo "$last" >connected ;;
+  *'id -u') echo 0 ;;
+  *muster*) echo "$(cat connected): \${last#*muster }" ;;
+esac`
+
+function musterIn(files: Record<string, string>, line: string, variables = {}) {
+  const cwd = mkdtempSync(join(tmpdir(), 'remote-'))
+  onTestFinished(() => rmSync(cwd, { recursive: true }))
+  for (const [name, text] of Object.entries({ 'muster.yaml': PRODUCTION, ssh: SSH, ...files }))
+    writeFileSync(join(cwd, name), text, { mode: 0o755 })
+  const env = { PATH: `${cwd}:${process.env['PATH']}`, ...variables }
+  return spawnSync(process.execPath, [MUSTER, ...line.split(' ')], { cwd, env, encoding: 'utf8' })
+}
+
+test.each([
+  ['restart web', 'root@b: restart --all-hosts shop_web'],
+  ['restart shop_web --on web-2', 'root@b: restart --on=web-2 shop_web'],
+  ['restart web --host a --no-wait', 'root@a: restart --no-wait shop_web'],
+  ['logs web -f --grep web', 'root@b: logs --follow --grep=web --all-hosts shop_web'],
+  ['logs web-2:20417', 'root@b: logs web-2:20417'],
+  ['drain a --pool web', 'root@b: drain --pool=shop_web a'],
+  ['run a -- ls --host x', 'root@a: run shop_a -- ls --host x'],
+])("muster %s in an application's folder names the application, and runs as %s", (typed, run) => {
+  expect(musterIn({}, typed)).toMatchObject({ stderr: 'application shop\n', stdout: `${run}\n` })
+})
+
+test.each([
+  ['scale web 3 --file staging.yaml', {}],
+  ['scale web 3', { MUSTER_FILE: 'staging.yaml' }],
+])('muster %s with the variables %o acts on staging', (typed, variables) => {
+  const { stdout } = musterIn(
+    { 'staging.yaml': STAGING + '\nbalancers: [s]\nservices: { a: { hosts: [s] } }' },
+    typed,
+    variables,
+  )
+  expect(stdout).toBe('root@s: scale shop-staging_web 3\n')
+})
+
+test.each([
+  'restart shop-staging_web',
+  'scale shop-staging_web --auto',
+  'restart web-1:20417',
+  'drain --undo web-1',
+  'force-leave web-1',
+  'move-address',
+  'keys --rotate',
+])('the hint "muster %s" of staging does not reach production', hint => {
+  const { status, stdout, stderr } = musterIn({ 'staging.yaml': STAGING }, hint)
+  expect({ status, stdout }).toEqual({ status: 2, stdout: '' })
+  expect(stderr).toMatch(/nothing was changed.*--file/)
+})
+
+test('a drain needs no --file beside a Compose file, or if staging shares the hosts', () => {
+  const files = { 'compose.yaml': 'name: shop\nservices: {}', 'staging.yaml': 'name: shop-staging' }
+  expect(musterIn(files, 'drain web-1').stdout).toBe('root@b: drain web-1\n')
+})
+
+test('an empty MUSTER_FILE does not mean production', () => {
+  expect(musterIn({}, 'restart web', { MUSTER_FILE: '' })).toMatchObject({ status: 2, stdout: '' })
+})
+
+test("a command beside a host's own file asks the local agent", () => {
+  const ended = musterIn({ 'muster.yaml': 'node: { name: a }' }, 'status', {
+    MUSTER_API_SOCKET: 'none',
+  })
+  expect(ended).toMatchObject({ status: 3, stdout: '' })
+})

@@ -1,0 +1,135 @@
+/** In an application's folder, the daily commands run on its hosts, by SSH. Kamal's commands do the same. */
+import { once } from 'node:events'
+import { type AddressInfo, createServer } from 'node:net'
+import type { Command, OptionValues } from 'commander'
+import { formatAddress, hintFor, joinNames, shell } from '../../base/tools/index.ts'
+import type { NewKey } from '../../cluster/api/index.ts'
+import { fullNameOf } from '../../cluster/tags/tags.ts'
+import { findHost, poolOf, type Site } from '../../config/site.ts'
+import { type Remote, splitAtDashes } from '../options/command-spec.ts'
+import { interruptSignal, print, printMessage } from '../output/output.ts'
+import { printable, printableLines } from '../output/table.ts'
+import { UsageError } from '../output/usage-error.ts'
+import { filesWithOwnHosts, loadSite, secondFileOf, SITE_FILE } from './files.ts'
+import { Session } from './session.ts'
+import type { Connection } from './ssh.ts'
+
+/**
+ * Runs a command as root on one host of the application, and passes its input, output and exit status on.
+ * @throws UsageError or ConfigError before anything is changed; an error if no host answers
+ */
+export async function runRemotely(command: Command, remote: Remote): Promise<void> {
+  const site = loadSite(command.opts())
+  const words = remoteWordsOf(command, remote, site)
+  using session = new Session()
+  const connection = await session.connectAny(hostsFor(command, remote, site), problem =>
+    printMessage(printableLines(problem)),
+  )
+  // The root folder has no application's file, so the command stays on that host.
+  const whole = ['env', '-C', '/', 'muster', ...words]
+  const printsLink = ['dashboard', 'dashboard --view'].includes(words.join(' '))
+  if (printsLink) await openDashboard(connection, whole)
+  else process.exitCode = await connection.interact(whole)
+}
+
+/**
+ * Returns the command as the host must get it: with the names that services have there.
+ * @throws UsageError if the command changes something, and may be meant for another application
+ */
+export function remoteWordsOf(command: Command, remote: Remote, site: Site): string[] {
+  const options = command.opts()
+  const [first, ...others] = command.args
+  const name = first !== undefined && remote.takesService ? nameOnHosts(first, site) : first
+  const changes = remote.changes?.(options, command.args)
+  if (changes === 'service' && name !== undefined) refuseForeignService(name, site)
+  if (changes === 'cluster') refuseUnclearCluster(options)
+  const flags = typedOptionsOf(command, site)
+  const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
+  if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
+  const args = name === undefined ? [] : [name, ...others]
+  const { args: own, program } = splitAtDashes(command)
+  if (program !== undefined) args.splice(own.length, 0, '--')
+  return [command.name(), ...flags, ...args]
+}
+
+/** Returns the options that the user has typed, except those that choose the application and its host. */
+function typedOptionsOf(command: Command, site: Site): string[] {
+  return command.options.flatMap(option => {
+    const key = option.attributeName()
+    if (command.getOptionValueSource(key) !== 'cli' || key === 'file' || key === 'host') return []
+    if (!option.required) return `${option.long}`
+    const values = [command.getOptionValue(key) as string | string[]].flat()
+    return values.map(value => `${option.long}=${key === 'pool' ? nameOnHosts(value, site) : value}`)
+  })
+}
+
+/** Adds the application's name to a service, a replica such as `web.2`, or a pool. Other names stay. */
+function nameOnHosts(name: string, site: Site): string {
+  const isOwn = site.services.some(service =>
+    [service.name, poolOf(service)].includes(name.replace(/\.\d+$/, '')),
+  )
+  return isOwn ? fullNameOf(site.name, name) : name
+}
+
+/**
+ * The hints of a host name a service with its application, such as `shop-staging_web`. So a hint about
+ * staging ends here if the user has left `--file` out.
+ */
+function refuseForeignService(name: string, site: Site): void {
+  if (name.startsWith(fullNameOf(site.name, ''))) return
+  const hint = hintFor(
+    name,
+    site.services.map(service => service.name),
+  )
+  throw new UsageError(
+    `${site.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's folder"}`,
+  )
+}
+
+/** A hint such as `muster drain web-1` names no application, and two clusters can both have a `web-1`. */
+function refuseUnclearCluster(options: OptionValues): void {
+  const others = secondFileOf(options) === undefined ? filesWithOwnHosts() : []
+  if (others.length === 0) return
+  const choices = [SITE_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
+  throw new UsageError(
+    `nothing was changed, because ${joinNames([SITE_FILE, ...others])} each have their own hosts. To say which you mean, add ${choices}`,
+  )
+}
+
+/** Returns the hosts to try, in order. Balancers know most, so they come first. @throws UsageError */
+function hostsFor(command: Command, remote: Remote, site: Site): readonly string[] {
+  const all = site.hosts.map(({ destination }) => destination)
+  const { host } = command.opts<{ host?: string }>()
+  if (host !== undefined) {
+    const chosen = findHost(all, host)
+    if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
+    return [chosen]
+  }
+  const name = nameOnHosts(command.args[0] ?? '', site)
+  const service = site.services.find(other => fullNameOf(site.name, other.name) === name)
+  if (remote.needsServiceHost && service !== undefined) return service.hosts
+  return [...new Set([...(site.balancers ?? []), ...all])]
+}
+
+/** Prints a link that leads through the connection, and keeps that open. */
+async function openDashboard(connection: Connection, command: readonly string[]): Promise<void> {
+  const output = await connection.run([...command, '-o', 'json'])
+  const { address, secret, origin } = JSON.parse(output) as NewKey
+  if (address === undefined) return print(printable(`${origin}/#code=${secret}`))
+  const port = await freeLocalPort()
+  await connection.forward(
+    port,
+    formatAddress(/^(0\.0\.0\.0|::)$/.test(address.ip) ? { ...address, ip: '127.0.0.1' } : address),
+  )
+  print(printable(`http://localhost:${port}/#code=${secret}`))
+  printMessage('The link works once, within 10 minutes. The page works until you press Ctrl-C here.')
+  await once(interruptSignal(), 'abort')
+}
+
+async function freeLocalPort(): Promise<number> {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as AddressInfo
+  await once(server.close(), 'close')
+  return port
+}
