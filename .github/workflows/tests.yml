@@ -76,7 +76,9 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade test builds the newest tag
       - id: node
-        run: echo "version=$(node -p 'process.env.WANTED === "packaged" ? require("./packaging/node.json").version : process.env.WANTED')" >>"$GITHUB_OUTPUT"
+        run: |
+          [ "$WANTED" != packaged ] || WANTED=$(node -p 'require("./packaging/node.json").version')
+          echo "version=$WANTED" >>"$GITHUB_OUTPUT"
         env:
           WANTED: ${{ matrix.node }}
       - uses: actions/setup-node@v5

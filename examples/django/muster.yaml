@@ -1,6 +1,6 @@
 # A Django project with a worker and PostgreSQL. Run: SITE_SECRET_KEY=… SITE_DB_PASSWORD=… muster deploy
 # In settings.py: ALLOWED_HOSTS = ['example.org'], SECURE_PROXY_SSL_HEADER = ('HTTP_X_FORWARDED_PROTO', 'https')
-name: site
+name: mysite
 hosts:
   root@203.0.113.10: { cluster: { bind: 10.0.0.1 } } # their addresses in a private network
   root@203.0.113.11: { cluster: { bind: 10.0.0.2 } }

@@ -82,6 +82,11 @@ test.each([
   expect(() => siteOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
 })
 
+test('an application cannot have the name with which the pools of labels begin', () => {
+  const text = 'name: site\nhosts: [a]\nservices: {}'
+  expect(() => readSite([{ path: 'muster.yaml', text }], {})).toThrow('takes another name')
+})
+
 test('a file for staging needs its own name, and its hosts replace those of production', () => {
   const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
   const read = (text: string) => readSite([production, { path: 'staging.yaml', text }], {})
