@@ -210,30 +210,22 @@ test('with pull_policy always, a registry that is down stops a new version, but 
   await agent.process.exited
 })
 
-test('the release of a container service runs in a container of its own, beside the instance and without its port', async () => {
+test('the migration of a container service runs in a container of its own, beside the instance and without its port', async () => {
   await using tier = await Tier.open()
   const web = {
     image: IMAGE,
     command: 'sleep 600',
     ports: [`${tier.ip(2)}:3000:3000`],
-    env: { STATUS: '0' },
     release: ['sh', '-c', 'echo migrating; exit $STATUS'],
   }
-  const agent = tier.muster('web-2', 2, { docker: { socket: docker.socket }, services: { web } })
-  const before = await eventually(
-    () => agent.status(),
-    ({ services }) => services[0]?.state === 'ready',
-  )
-  const file = join(agent.directory, 'muster.yaml')
-  writeFileSync(file, readFileSync(file, 'utf8').replace('"STATUS": "0"', '"STATUS": "3"'))
+  const agent = tier.muster('web-2', 2, { docker: { socket: docker.socket } })
+  const deploy = (env: object) => runDeploy([agent], () => ({ shop_web: { ...web, env } }))
+  expect((await deploy({ STATUS: '0' })).end).toBe('done')
+  const before = await agent.status()
 
-  await expect(tier.ask(agent, 'apply', '--release')).rejects.toThrow(
-    /migrating\n.*failed: exit status 3/,
-  )
+  expect(migrationText(await deploy({ STATUS: '3' }))).toMatch(/migrating\nexit status 3/)
   expect((await agent.status()).services[0]?.pid).toBe(before.services[0]?.pid)
-  expect(await tier.ask(agent, 'restart', 'web', '--release', '--no-wait')).toMatch(
-    /migrating\n.*is done/,
-  )
+  expect(migrationText(await deploy({ STATUS: '0', MORE: '1' }))).toBe('migrating\nexit status 0')
   await tier.signal('web-2', 'TERM')
   await agent.process.exited
   await eventually(

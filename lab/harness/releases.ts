@@ -1,0 +1,62 @@
+/** Deploys a release through the agents' API, as `muster deploy` does after its work over SSH. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { apiRequest, type DeployReport } from '../../src/cluster/api/index.ts'
+import { pathsOf } from '../../src/replicas/applications/schema.ts'
+import type { TierAgent } from './tier.ts'
+import { eventually } from './wait.ts'
+
+const application = 'shop'
+let lastNumber = 0
+
+export interface RunningDeploy {
+  /** Waits until the deploy has an event with this code. */
+  untilEvent(code: DeployReport['events'][number]['code']): Promise<DeployReport>
+  untilEnd(): Promise<DeployReport>
+  /** Does what Ctrl-C does. */
+  interrupt(): Promise<unknown>
+}
+
+/**
+ * Starts a deploy of the application `shop`. The first host runs the job.
+ * @param servicesOf returns a host's services. Their names begin with `shop_`
+ */
+export async function beginDeploy(
+  hosts: readonly TierAgent[],
+  servicesOf: (host: TierAgent) => object,
+  watchFor = 0,
+): Promise<RunningDeploy> {
+  const number = ++lastNumber
+  const id = String(number).padStart(12, '0')
+  for (const host of hosts) {
+    const ask = () => apiRequest(host.socket, 'GET /v1/application', { application })
+    const paths = pathsOf((await eventually(ask, Boolean)).stateDir, application)
+    mkdirSync(paths.releases, { recursive: true })
+    const release = { databases: [], settings: { services: servicesOf(host) } }
+    writeFileSync(paths.release(id), JSON.stringify(release))
+    await apiRequest(host.socket, 'POST /v1/offer', { application, release: id, number })
+  }
+  const { socket } = hosts[0] as TierAgent
+  const names = hosts.map(({ name }) => name)
+  const body = { id, application, number, hosts: names, watchFor, skipsRelease: false }
+  await apiRequest(socket, 'POST /v1/application-deploy', { body })
+  const report = () => apiRequest(socket, 'GET /v1/deploy', { service: application, id, after: 0 })
+  return {
+    untilEvent: code => eventually(report, ({ events }) => events.some(event => event.code === code)),
+    untilEnd: () => eventually(report, ({ end }) => end !== undefined),
+    interrupt: () => apiRequest(socket, 'POST /v1/deploy-interrupt', { id }),
+  }
+}
+
+/** Runs a deploy as `beginDeploy` does, and waits for its end. */
+export async function runDeploy(...args: Parameters<typeof beginDeploy>): Promise<DeployReport> {
+  return await (await beginDeploy(...args)).untilEnd()
+}
+
+/** Returns the output of a deploy's migration, and the sentence about its end. */
+export function migrationText({ events }: DeployReport): string {
+  const lines = events.flatMap(event => {
+    if (event.code === 'release-output') return event.lines
+    return event.code === 'release-ended' ? event.sentence : []
+  })
+  return lines.join('\n')
+}
