@@ -10,7 +10,7 @@ services:
     build: &build python3 -m venv venv && venv/bin/pip install -r requirements.txt && venv/bin/python manage.py collectstatic --noinput
     # With threads, a slow upload takes one thread. Without them it takes a whole worker, which gunicorn kills after 30 s.
     command: venv/bin/gunicorn --bind 0.0.0.0:$PORT --workers 3 --worker-class gthread --threads 16 mysite.wsgi
-    release: venv/bin/python manage.py migrate --noinput
+    pre_deploy: venv/bin/python manage.py migrate --noinput
     domains: [example.org]
     assets: staticfiles # WhiteNoise needs WHITENOISE_AUTOREFRESH = True to find the files of the next release
     env: &env

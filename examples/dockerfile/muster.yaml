@@ -5,7 +5,7 @@ services:
   web:
     build: { dockerfile: Dockerfile }
     port: 3000 # the container listens here
-    release: npm run migrate
+    pre_deploy: npm run migrate
     domains: [shop.example.org]
     assets: /app/public/assets
     env: { DATABASE_URL: "${SHOP_DATABASE_URL}" }

@@ -93,7 +93,7 @@ export function createApp(config: WebappConfig): Express {
       response: Response,
       _n: NextFunction,
     ) => {
-      // With the balancer's id, `muster logs --everywhere --grep ID` shows this line beside its request.
+      // With the balancer's id, `muster logs --all-hosts --grep ID` shows this line beside its request.
       const id = request.get('x-request-id') ?? '-'
       console.error(`request ${id} has failed: ${JSON.stringify(failure.message)}`)
       response.status(failure.status ?? 500).json({ error: failure.message })

@@ -12,7 +12,7 @@ import { head, row } from './table.ts'
 
 const HOSTS = [1, 2]
 const ROUNDS = 5
-/** Both watch the first host for this time, and it is taken off. */
+/** `muster deploy` watches the first host for this time, and it is taken off. */
 const WATCH_S = 3
 const WEB = { command: 'node app.js', ready: { http: '/' } }
 
@@ -25,7 +25,7 @@ interface Round {
 export async function deployTable(bench: Bench): Promise<void> {
   chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the application's user must pass it
   bench.note('muster deploy')
-  const ours = await roundsOf(withMuster)
+  const ours = await roundsOf(withMuster, WATCH_S)
   bench.note('Capistrano')
   const theirs = await roundsOf(withCapistrano)
   bench.each('deploy', { ours, theirs })
@@ -42,7 +42,10 @@ export async function deployTable(bench: Bench): Promise<void> {
 }
 
 /** @param prepare makes the first deploy, and returns the function for the next ones */
-async function roundsOf(prepare: (site: SiteTier) => Promise<() => Promise<void>>): Promise<Round[]> {
+async function roundsOf(
+  prepare: (site: SiteTier) => Promise<() => Promise<void>>,
+  watchS = 0,
+): Promise<Round[]> {
   await using site = await SiteTier.open(HOSTS)
   const nft = (...words: string[]) => site.machines.network.exec(2, 'nft', ...words)
   await nft(
@@ -57,7 +60,7 @@ async function roundsOf(prepare: (site: SiteTier) => Promise<() => Promise<void>
     site.commit('shop', `v${round}`)
     const [bytesBefore, startMs] = [await bytes(), performance.now()]
     await deploy()
-    const seconds = (performance.now() - startMs) / 1_000 - WATCH_S
+    const seconds = (performance.now() - startMs) / 1_000 - watchS
     rounds.push({ seconds, kilobytes: ((await bytes()) - bytesBefore) / 1_000 })
   }
   return rounds
@@ -89,7 +92,7 @@ async function withCapistrano(site: SiteTier) {
       set :tmp_dir, '/run'
       set :ssh_options, keys: ['${key}'], keys_only: true, config: false, verify_host_key: :never
       after 'deploy:publishing', :restart do
-        on(primary(:web)) { execute 'muster restart web --everywhere --watch-for ${WATCH_S}s' } unless ENV['FIRST']
+        on(primary(:web)) { execute 'muster restart web --all-hosts' } unless ENV['FIRST']
       end`,
     'config/deploy/production.rb': `role :web, %w[${HOSTS.map(host => site.destination(host)).join(' ')}]`,
   }

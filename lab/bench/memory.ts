@@ -49,7 +49,7 @@ export async function memoryTable(bench: Bench): Promise<void> {
     await Promise.all([
       wrk(tier.directory, { method: 'GET', ...load }),
       wrk(tier.directory, { method: 'POST', ...load }),
-      pause(5_000).then(() => tier.ask(balancer, 'restart', 'web', '--everywhere')),
+      pause(5_000).then(() => tier.ask(balancer, 'restart', 'web', '--all-hosts')),
     ])
     print(`after ${minute} min`)
   }

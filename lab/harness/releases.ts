@@ -37,7 +37,7 @@ export async function beginDeploy(
   }
   const { socket } = hosts[0] as TierAgent
   const names = hosts.map(({ name }) => name)
-  const body = { id, application, number, hosts: names, watchFor, skipsRelease: false }
+  const body = { id, application, number, hosts: names, watchFor, skipsPreDeploy: false }
   await apiRequest(socket, 'POST /v1/application-deploy', { body })
   const report = () => apiRequest(socket, 'GET /v1/deploy', { service: application, id, after: 0 })
   return {
@@ -55,8 +55,8 @@ export async function runDeploy(...args: Parameters<typeof beginDeploy>): Promis
 /** Returns the output of a deploy's migration, and the sentence about its end. */
 export function migrationText({ events }: DeployReport): string {
   const lines = events.flatMap(event => {
-    if (event.code === 'release-output') return event.lines
-    return event.code === 'release-ended' ? event.sentence : []
+    if (event.code === 'pre-deploy-output') return event.lines
+    return event.code === 'pre-deploy-ended' ? event.sentence : []
   })
   return lines.join('\n')
 }

@@ -41,10 +41,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
     certificates,
   }
   const scaled = supervisor.wanted('configuration').filter(({ scale }) => scale !== undefined)
-  const templates =
-    scaled.length === 0
-      ? undefined
-      : scaled.map(({ name, pool, release }) => ({ name, pool, hasRelease: release !== undefined }))
+  const templates = scaled.length === 0 ? undefined : scaled.map(({ name, pool }) => ({ name, pool }))
   const addresses = sources.addresses()
   const sinks = sources.sinks()
   const applications = deps.applications
@@ -68,7 +65,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
 
 /** Makes the report of a service. `why` is a code with fields, and `reason` is its sentence. */
 function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
-  const { name, state, pid, restarts, endpoint, spec, difference, hasRelease } = service
+  const { name, state, pid, restarts, endpoint, spec, difference } = service
   // Without another reason, report too much memory, a replacement, an outdated configuration or a recent crash.
   const outdated = difference && ({ code: `service-${difference}` } as const)
   const replacement = replacementOf(service, Math.max(0, nowMs - service.since))
@@ -85,7 +82,6 @@ function serviceReport(service: ServiceStatus, nowMs: number): ServiceReport {
     ...(spec.hasAutoPort === true && { hasAutoPort: true }),
     reason,
     why,
-    ...(hasRelease === true && { hasRelease }),
   }
 }
 

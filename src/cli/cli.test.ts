@@ -320,7 +320,7 @@ test('logs prints all lines into a pipe, and the newest 100 on a terminal', asyn
   expect(counts).toEqual([101, 100])
 })
 
-test('logs --everywhere names hosts that have failed or left', async () => {
+test('logs --all-hosts names hosts that have failed or left', async () => {
   const members = [
     { name: 'web-1', status: 'alive' },
     { name: 'web-2', status: 'failed' },
@@ -329,7 +329,7 @@ test('logs --everywhere names hosts that have failed or left', async () => {
   const lines = [{ at: '2026-11-21T12:00:00.000Z', service: 'web', line: 'hello' }]
   const logs = async () => ({ lines, next: '', more: false })
   const told = await toldBy({ 'GET /v1/members': () => ({ members }), 'GET /v1/logs': logs }, socket =>
-    runLogs('web', { socket, everywhere: true }),
+    runLogs('web', { socket, allHosts: true }),
   )
   expect(told.stdout).toMatch(/web-1 {2}hello\n$/)
   expect(told.stderr).toBe('no lines from web-2 (failed) and web-3 (left)\n')

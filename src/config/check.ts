@@ -67,13 +67,20 @@ function isWrongType(issue: Issue): boolean {
   return issue.path.length === 0 && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
 }
 
+/** Keys that people try, although no similar key exists. A Procfile has `release`. */
+const SYNONYMS = new Map([
+  ['release', 'pre_deploy'],
+  ['release_timeout', 'pre_deploy_timeout'],
+])
+
 function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {
   const objects = schemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
   const known = objects.flatMap(({ shape }) => Object.keys(shape))
   const place = source.place(path, key)
   const inside = path.length === 0 ? '' : ` in ${path.join('.')}`
   const details = [...(place?.details ?? []), `  allowed${inside}: ${known.join(', ')}`]
-  const message = `unknown key "${key}"${inside}${hintFor(key, known)}`
+  const meant = SYNONYMS.get(key) ?? key
+  const message = `unknown key "${key}"${inside}${hintFor(meant, known)}`
   return { path: [...path, key].join('.'), message, ...place, details }
 }
 

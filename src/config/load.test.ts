@@ -40,8 +40,16 @@ test("an open quote in a container's command is an error with its place", () => 
   expect(messageFor(service('command: sh -c "echo a b'))).toContain(
     'muster.yaml:4:14: services.web.command: has a quote that is not closed',
   )
-  expect(messageFor(service("release: echo it's"))).toContain('muster.yaml:4:14: services.web.release')
   expect(messageFor(service("entrypoint: sh -c 'a"))).toContain('services.web.entrypoint: has a quote')
+})
+
+test("a host's own file cannot have a migration, and the key `release` leads to `pre_deploy`", () => {
+  const service = (line: string) => () =>
+    load(`services:\n  web:\n    command: node app.js\n    ${line}\n`)
+  expect(messageFor(service('pre_deploy: npm run migrate'))).toMatch(
+    /muster.yaml:4:\d+: services.web.pre_deploy: only muster deploy runs/,
+  )
+  expect(messageFor(service('release: npm run migrate'))).toContain('did you mean "pre_deploy"?')
 })
 
 test('the error for an unknown key has its place, the most similar key and all allowed keys', () => {

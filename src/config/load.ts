@@ -104,7 +104,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   // Check each source alone: a wrong value is an error even if a later source replaces it.
   problems.push(...sources.flatMap(source => checkAgainst(FileSchema, source, true).problems))
   const all = withoutServices(mergeSources(sources), directories.down)
-  problems.push(...servicesWithoutCommand(all))
+  problems.push(...servicesWithoutCommand(all), ...given.flatMap(preDeploysIn))
   assertNoProblems(problems)
   const { value: settings, problems: conflicts } = checkAgainst(FileSchema, all)
   assertNoProblems(conflicts)
@@ -166,6 +166,19 @@ function servicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem
     const message = `${path.join('.')}: "command" is missing, or "image"`
     return [{ path: path.join('.'), message, ...place(path) }]
   })
+}
+
+/** Reports the settings that only a deploy uses. In a host's own file they would never have an effect. */
+function preDeploysIn({ value, place }: SettingsSource): ConfigProblem[] {
+  const services = isRecord(value) ? value['services'] : undefined
+  return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) =>
+    ['pre_deploy', 'pre_deploy_timeout'].flatMap(key => {
+      if (!isRecord(service) || !(key in service)) return []
+      const path = ['services', name, key]
+      const message = `${path.join('.')}: only muster deploy runs this command, so it belongs into an application's file. On a host that is set up by hand, run the migration yourself before muster restart`
+      return { path: path.join('.'), message, ...place(path) }
+    }),
+  )
 }
 
 function withoutServices(source: SettingsSource, names: readonly string[]): SettingsSource {

@@ -67,7 +67,7 @@ export function checkRootPaths(
     cwd,
     command,
     finish,
-    release,
+    pre_deploy,
     before = [],
     env,
     env_file = [],
@@ -80,7 +80,7 @@ export function checkRootPaths(
       variable => (env as Record<string, string | undefined>)[variable]?.split(':') ?? [],
     ).map(absolute)
     for (const path of [cwd, ...env_file, ...searched]) check([`services.${name}`, path], SET_USER)
-    for (const line of [command, finish?.command, release, ...before.map(step => step.command)])
+    for (const line of [command, finish?.command, pre_deploy, ...before.map(step => step.command)])
       checkWords(`services.${name}`, line, SET_USER, cwd)
   }
 }

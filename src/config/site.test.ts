@@ -122,3 +122,9 @@ test('domains become routes and certificates, and a name with two pools is refus
     { path: ['pools', 'c', 'domains'] },
   ])
 })
+
+test("an open quote in a container's migration is an error", () => {
+  expect(() => releasesOf(`  w: { image: shop, pre_deploy: "echo it's" }`)).toThrow(
+    'pre_deploy: has a quote that is not closed',
+  )
+})

@@ -13,10 +13,9 @@ import {
   startBrowser,
   WIDE,
 } from '../../lab/harness/browser.ts'
-import { verdictOn } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { sleep, systemClock } from '../../src/base/tools/index.ts'
-import { SERVERS, Shop } from './support/shop.ts'
+import { Shop } from './support/shop.ts'
 import { type Fault, FAULTS } from './support/faults.ts'
 
 const PICTURES = process.env['PICTURES']
@@ -240,25 +239,6 @@ test('the buttons drain, take back and restart, and muster history names the per
     expect(history).toMatch(new RegExp(`anna@lb, dashboard .* ${command}`))
   expect([...hosts]).toEqual([`${shop.hosts.siteIp}:7375`])
   expect(shop.failedCount()).toBe(0)
-})
-
-test('"Restart all" replaces the process on each host, and no request is lost', {
-  tags: 'long',
-}, async () => {
-  await using shop = await Shop.open()
-  await using page = await shop.openPage(browser)
-  const pids = () => Promise.all(SERVERS.map(server => shop.pidOf(server)))
-  const before = await pids()
-  await page.getByRole('link', { name: 'web', exact: true }).click()
-  for (const name of ['Restart all…', 'Restart all'])
-    await page.getByRole('button', { name, exact: true }).click()
-  await page.locator('.changes li', { hasText: /restart web --everywhere\s*anna@lb/ }).waitFor()
-  await page.getByText('No drain, restart or deploy').waitFor()
-  await page.getByText('3 of 3 servers take traffic').waitFor()
-  expect((await pids()).filter(pid => pid === undefined || before.includes(pid))).toEqual([])
-  const { good, lost, unknown } = await verdictOn(shop.tier, shop.load)
-  expect({ lost, unknown }).toEqual({ lost: 0, unknown: 0 })
-  expect(good).toBeGreaterThan(0)
 })
 
 test('a server that has ended with status 0 is no crash, and the page starts it again', {

@@ -4,6 +4,7 @@ import { mkdirSync, realpathSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../lab/harness/tier.ts'
+import { beginDeploy, runDeploy } from '../../lab/harness/releases.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 
@@ -53,9 +54,9 @@ test('muster restart --on replaces the instance of that host only', { tags: 'lon
   const restart = (...flags: string[]) => tier.ask(first, 'restart', 'web', ...flags)
   await expect(restart('--on', 'web-9')).rejects.toThrow('web-9 is not a member')
   await expect(restart('--on', 'lb')).rejects.toThrow('lb has no service web')
-  await expect(tier.ask(first, 'restart', 'api')).rejects.toThrow('add --on HOST or --everywhere')
+  await expect(tier.ask(first, 'restart', 'api')).rejects.toThrow('add --on HOST or --all-hosts')
   await expect(restart('--on', '')).rejects.toThrow('exit code 2')
-  await expect(restart('--on', 'web-3', '--everywhere')).rejects.toThrow('only one of')
+  await expect(restart('--on', 'web-3', '--all-hosts')).rejects.toThrow('only one of')
   expect(await restart('--on', 'web-3')).toContain('web-3: ready')
   expect(await pidOf(first)).toBe(before[0])
   expect(await pidOf(second)).not.toBe(before[1])
@@ -70,28 +71,27 @@ test('muster restart --on says that it needs a ring key', { tags: 'long' }, asyn
   await expect(tier.ask(lb, 'restart', 'web', '--on', 'web-2')).rejects.toThrow('only with a ring key')
 })
 
-test('a deploy that is stopped from another host leaves the remaining hosts alone', {
+test('a deploy that is stopped on the balancer goes back, and leaves the remaining hosts alone', {
   tags: 'long',
 }, async () => {
   await using tier = await Tier.open()
   const { lb, first, second } = await standUp(tier)
-  const stop = () => tier.ask(second, 'restart', 'web', '--stop')
-  await expect(stop()).rejects.toThrow('no deploy of web runs')
-  const before = [await pidOf(first), await pidOf(second)]
-  const deploy = tier.ask(first, 'restart', 'web', '--everywhere').catch(String)
-  await eventually(
-    () => pidOf(first),
-    pid => pid !== before[0],
+  const stop = () => apiRequest(lb.socket, 'DELETE /v1/deploy', { service: 'shop', user: 'ben' })
+  await expect(stop()).rejects.toThrow('no deploy of shop runs')
+  await runDeploy([first, second], () => ({ shop_jobs: { command: 'sleep 600' } }))
+  const before = (await second.status()).services.map(({ pid }) => pid)
+  const deploy = await beginDeploy(
+    [first, second],
+    () => ({ shop_jobs: { command: 'sleep 601' } }),
+    60_000,
   )
+  await deploy.untilEvent('host-watched')
   await stop()
-  expect(await deploy).toMatch(
-    /exit code 1\n.*web-2: ready.*stopped by \w+ from [\d.]+\n.*still runs there: web-3/s,
-  )
-  expect(await pidOf(second)).toBe(before[1])
+  expect(await deploy.untilEnd()).toMatchObject({ end: 'stopped', stoppedBy: 'ben' })
+  expect((await second.status()).services.map(({ pid }) => pid)).toEqual(before)
   expect(await tier.ask(lb, 'history', '--kind', 'command')).toMatch(
-    /begun.*--everywhere.*\n.*--stop.*\n.*stopped; 1 of 2 hosts done.*--everywhere/,
+    /begun.*deploy shop.*\n.*stop-deploy shop.*\n.*stopped; 1 of 2 hosts done.*deploy shop/,
   )
-  expect(await tier.ask(lb, 'top')).toContain('restart web --everywhere: stopped; 1 of 2 hosts done')
 })
 
 test('a deploy goes on to its end although the balancer cannot be told', { tags: 'long' }, async () => {
@@ -99,5 +99,5 @@ test('a deploy goes on to its end although the balancer cannot be told', { tags:
   const lb = tier.balancer(cluster, { api: { peer_port: false } }, LONG_TIMEOUT_CHECK)
   const web = tier.backend('web-2', 2, { cluster })
   await untilReady(lb, ['web-2'])
-  expect(await tier.ask(web, 'restart', 'web', '--everywhere')).toContain('web-2: ready')
+  expect((await runDeploy([web], () => ({ shop_jobs: { command: 'sleep 600' } }))).end).toBe('done')
 })

@@ -71,7 +71,7 @@ test('muster top on another host shows a deploy, until its command is killed', a
     tier.program,
     'restart',
     'web',
-    '--everywhere',
+    '--all-hosts',
     '--socket',
     web.socket,
   ])

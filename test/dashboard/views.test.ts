@@ -222,7 +222,7 @@ test('no band and no count looks well while every request fails', { tags: 'long'
   expect(bands[1]).toBe(bands[0])
 })
 
-test('a restart of all servers and a rollback need a second click', { tags: 'long' }, async () => {
+test('a rollback needs a second click', { tags: 'long' }, async () => {
   await using agent = await ScriptedAgent.start({ ...REPORTS.well, lastApply: REPORTS.sites.lastApply })
   await using page = await openPage(browser, agent.link())
   await button(page, 'Roll back…').click()
@@ -230,14 +230,7 @@ test('a restart of all servers and a rollback need a second click', { tags: 'lon
   expect(agent.actions).toEqual([])
   await button(page, 'Roll back').click()
   await button(page, 'Roll back…').waitFor()
-  await page.getByRole('link', { name: 'web', exact: true }).click()
-  await button(page, 'Restart all…').click()
-  await button(page, 'Restart all').click()
-  await page.getByText('It has begun.').waitFor()
-  expect(agent.actions).toEqual([
-    'DELETE /v1/apply?generation=4',
-    expect.stringMatching(/^POST \/v1\/deploy\?service=app&id=/),
-  ])
+  expect(agent.actions).toEqual(['DELETE /v1/apply?generation=4'])
 })
 
 test('an operator finds a server, and drains it against a guard, with the keyboard alone', {

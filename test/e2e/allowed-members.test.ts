@@ -6,7 +6,6 @@ import { get } from '../../lab/harness/get.ts'
 import { Hosts } from '../../lab/harness/hosts.ts'
 import {
   askMany,
-  linesOf,
   LONG_TIMEOUT_CHECK,
   poolOf,
   readyIn,
@@ -125,23 +124,21 @@ test(
   },
 )
 
-test('a refused member does not count for replicas, and takes no part in a deploy', LONG, async () => {
+test('a refused member does not count for replicas, and takes no part in a restart', LONG, async () => {
   await using tier = await Tier.open()
   const lb = startBalancer(tier, { allow_servers: [tier.ip(2), tier.ip(3)] })
-  const releases = join(tier.directory, 'releases')
   const start = (name: string, host: number, more: object = {}) => {
     const { web } = tier.services(name, host) as { web: { env: object } }
     const env = { ...web.env, PORT: undefined }
-    const release = `echo ${name} >>${releases}`
     return tier.muster(name, host, {
       cluster: { join: [tier.gossip(1)] },
-      services: { web: { ...web, env, port: 'auto', scale: 2, release, ...more } },
+      services: { web: { ...web, env, port: 'auto', scale: 2, ...more } },
     })
   }
   const hosts = [start('shop-1', 2), start('shop-2', 3)]
   await untilReady(lb, ['shop-1', 'shop-2'])
 
-  // The first name would run `release`. The tags claim replicas, limits, and a deploy six days ahead.
+  // The first name would restart first. The tags claim replicas, limits, and a deploy six days ahead.
   start('a-blog', 4, { scale: 3 })
   const took = Math.floor(Date.now() / 1_000) + 6 * 86_400
   await tier.serf('liar', 5, [
@@ -157,12 +154,9 @@ test('a refused member does not count for replicas, and takes no part in a deplo
       ({ members }) => members.alive === 6,
     )
 
-  const output = await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '0s')
-  const report = await apiRequest(lb.socket, 'GET /v1/deploy', { service: 'web' })
-  expect(report.end).toBe('done')
-  expect(report.hosts.map(({ node }) => node).sort()).toEqual(['shop-1', 'shop-2'])
-  expect(output).toContain('a-blog')
-  expect(linesOf(releases)).toEqual(['shop-1'])
+  const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
+  expect(output).toContain('restarting web on shop-1 and shop-2\n')
+  expect(output).toContain('a-blog is left out')
   await untilReady(lb, ['shop-1', 'shop-2'])
 
   await tier.ask(lb, 'scale', 'web', '4')
@@ -173,7 +167,7 @@ test('a refused member does not count for replicas, and takes no part in a deplo
 })
 
 test(
-  'only named addresses get logs, restarts and releases, and others get no log line',
+  'only named addresses get logs, restarts and migrations, and others get no log line',
   LONG,
   async () => {
     await using tier = await Tier.open(await Hosts.open([1, 2, 3]))
@@ -195,11 +189,18 @@ test(
     expect(hasLine(facts)).toBe(false)
     expect(hasLine(await ask(blog, 'GET /v1/view', { node: 'lb' }))).toBe(false)
     expect(hasLine(await ask(blog, 'GET /v1/facts', { node: 'lb', what: 'web' }))).toBe(false)
-    for (const endpoint of ['GET /v1/logs', 'GET /v1/status', 'POST /v1/restart', 'POST /v1/release'])
-      await expect(ask(blog, endpoint, { node: 'shop', service: 'web' })).rejects.toMatchObject({
+    for (const endpoint of [
+      'GET /v1/logs',
+      'GET /v1/status',
+      'POST /v1/restart',
+      'POST /v1/pre-deploy',
+    ])
+      await expect(
+        ask(blog, endpoint, { node: 'shop', service: 'web', deploy: 1 }),
+      ).rejects.toMatchObject({
         status: 403,
         message: expect.stringContaining(`"${tier.ip(3)}" to cluster.allow_commands_from`),
       })
-    await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '0s')
+    await tier.ask(lb, 'restart', 'web', '--all-hosts')
   },
 )

@@ -50,7 +50,7 @@ async function eventsOf(url: string, key: string): Promise<unknown[]> {
   return events
 }
 
-/** Starts a balancer with a certificate, and one server whose service `web` has a command `release`. */
+/** Starts a balancer with a certificate, and one server. */
 async function standUp(tier: Tier) {
   const [ip, pem] = [tier.ip(1), join(tier.directory, 'site.pem')]
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
@@ -63,7 +63,7 @@ async function standUp(tier: Tier) {
   })
   const { web: plain } = tier.services(server, 2) as { web: object }
   const services = {
-    web: { ...plain, release: 'echo migrated' },
+    web: plain,
     worker: { command: 'sleep 1000' },
     jobs: { command: 'sleep 1000', scale: 1 },
   }
@@ -73,30 +73,17 @@ async function standUp(tier: Tier) {
   return { lb: lb.socket, web: web.socket }
 }
 
-async function deploy(web: string, lb: string): Promise<void> {
-  for (const endpoint of ['POST /v1/release', 'POST /v1/planned-release'] as const) {
-    const { id } = await ask(web, endpoint, { service })
-    await eventually(
-      () => ask(web, 'GET /v1/release', { id }),
-      ({ state }) => state === 'done',
-    )
-    await ask(web, 'DELETE /v1/release', { id })
-  }
+async function restart(web: string, lb: string): Promise<void> {
+  await ask(web, 'GET /v1/refused-members', { pool: 'web' })
   await ask(web, 'POST /v1/restart', { service })
   await eventually(
     () => ask(web, 'GET /v1/rollout', { service }),
     ({ state }) => state === 'done',
   )
   await ask(lb, 'POST /v1/deploy-progress', { id: 'other', service: 'api', done: 0, total: 1 })
-  await ask(lb, 'DELETE /v1/deploy', { service: 'api' })
-  await ask(web, 'POST /v1/deploy-step', { service, deploy: 1, step: 'begun' })
   await ask(lb, 'GET /v1/report')
-  const { id } = await ask(web, 'POST /v1/deploy', { id: 'own', service })
-  const progress = () => ask(web, 'GET /v1/deploy', { service, after: 0 })
-  await eventually(progress, ({ events }) => events.some(({ code }) => code === 'host-watched'))
+  await ask(lb, 'DELETE /v1/deploy', { service: 'api' })
   await ask(web, 'GET /v1/facts', { probe: true })
-  await ask(web, 'POST /v1/deploy-interrupt', { id })
-  await eventually(progress, ({ end }) => end !== undefined)
 }
 
 async function configure(lb: string): Promise<void> {
@@ -192,21 +179,29 @@ async function shareAddress(): Promise<void> {
   await ask(agent.socket, 'POST /v1/move-address', { address: tier.address, to: name })
 }
 
-/** Deploys a release without services. */
+/** Deploys a release with a migration. */
 async function deployApplication(lb: string): Promise<void> {
   const [application, release] = ['shop', '0123456789ab']
   const { stateDir, node } = await ask(lb, 'GET /v1/application', { application })
   const paths = pathsOf(stateDir, application)
+  const services = { shop_jobs: { command: 'sleep 1000', pre_deploy: 'echo migrated' } }
   mkdirSync(paths.releases, { recursive: true })
-  writeFileSync(paths.release(release), JSON.stringify({ databases: [], settings: { services: {} } }))
+  writeFileSync(paths.release(release), JSON.stringify({ databases: [], settings: { services } }))
   await ask(lb, 'POST /v1/offer', { application, release, number: 1 })
   await ask(lb, 'POST /v1/trial', { application, release, number: 1, job: node, stage: 'open' })
-  const body = { id: 'shop', application, number: 1, hosts: [node], skipsRelease: false }
+  const { id } = await ask(lb, 'POST /v1/pre-deploy', { service: 'shop_jobs', deploy: 1 })
+  await eventually(
+    () => ask(lb, 'GET /v1/pre-deploy', { id }),
+    ({ state }) => state === 'done',
+  )
+  await ask(lb, 'DELETE /v1/pre-deploy', { id })
+  const body = { id: 'shop', application, number: 1, hosts: [node], skipsPreDeploy: false }
   await ask(lb, 'POST /v1/application-deploy', { body })
   await eventually(
     () => ask(lb, 'GET /v1/deploy', { service: application, after: 0 }),
     ({ end }) => end === 'done',
   )
+  await ask(lb, 'POST /v1/deploy-interrupt', { id: 'shop' })
   await ask(lb, 'GET /v1/pool-errors', { pool: 'web' })
 }
 
@@ -215,7 +210,7 @@ test('real agents answer each request with the fields of its schema, and with no
   await using tier = await Tier.open()
   const { lb, web } = await standUp(tier)
   // The changes come first, so that the later answers have something to tell.
-  await deploy(web, lb)
+  await restart(web, lb)
   await deployApplication(lb)
   await ask(web, 'GET /v1/service-context', { service })
   await configure(lb)

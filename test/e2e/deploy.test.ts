@@ -18,7 +18,7 @@ function servicesOf(site: SiteTier, web: object = {}) {
     web: {
       build,
       command: 'node app.js',
-      release: 'node app.js migrate',
+      pre_deploy: 'node app.js migrate',
       domains: '*',
       assets: 'assets',
       ready: { http: '/up' },
@@ -176,7 +176,7 @@ asRoot(
         summary?.status === 'degraded' && summary.title === 'host-2 has missed a deploy of shop.',
     )
     // A restart changes no number of an application, so it does not admit the old release.
-    const restart = ['restart', 'shop_web', '--everywhere', '--no-release', '--watch-for', '0']
+    const restart = ['restart', 'shop_web', '--all-hosts']
     await expect(site.tier.ask(site.agent(1), ...restart)).rejects.toThrow('host-2 has waited')
     expect(await askMany(site.tier.site, 30)).toEqual(['v2'])
     const history = await site.tier.ask(site.agent(2), 'history', 'shop_jobs', '-o', 'json')

@@ -1,4 +1,4 @@
-/** `muster logs --everywhere --grep ID` finds a request, and what the application wrote about it. */
+/** `muster logs --all-hosts --grep ID` finds a request, and what the application wrote about it. */
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
@@ -12,7 +12,7 @@ const APP = `require('http').createServer((request, response) => {
   response.end()
 }).listen(process.env.PORT, process.env.HOST)`
 
-test('logs --everywhere --grep finds a request and the lines of the application, also with -n and -f', async () => {
+test('logs --all-hosts --grep finds a request and the lines of the application, also with -n and -f', async () => {
   await using tier = await Tier.open()
   const encrypt = Buffer.alloc(32, 7).toString('base64')
   const lb = tier.balancer({ encrypt })
@@ -31,7 +31,7 @@ test('logs --everywhere --grep finds a request and the lines of the application,
   const pay = async () =>
     (await fetch(new URL('/pay', tier.site))).headers.get('x-request-id') as string
   const search = async (text: string, ...options: string[]) => {
-    const output = await tier.ask(web, 'logs', '--everywhere', '--grep', text, '-o', 'json', ...options)
+    const output = await tier.ask(web, 'logs', '--all-hosts', '--grep', text, '-o', 'json', ...options)
     const lines = output.split('\n').filter(line => line.startsWith('{'))
     return lines.map(line => JSON.parse(line) as HostLine)
   }
@@ -51,7 +51,7 @@ test('logs --everywhere --grep finds a request and the lines of the application,
   // The agent filters, not the command.
   expect((await apiRequest(web.socket, 'GET /v1/logs', { grep: 'nothing' })).lines).toEqual([])
 
-  const options = ['-f', '--everywhere', '--grep', 'paid [', '--socket', lb.socket]
+  const options = ['-f', '--all-hosts', '--grep', 'paid [', '--socket', lb.socket]
   const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', ...options])
   let output = ''
   child.stdout?.on('data', (chunk: Buffer) => {

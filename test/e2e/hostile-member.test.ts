@@ -42,7 +42,7 @@ test("a member's name and its report of a deploy are quoted in each command", as
   expect(status).toContain(`muster force-leave '${name}'`)
   await reportDeploy(tier, { id: '1', service: 'web;touch x;true', problem: LIE })
   const history = await tier.ask(lb, 'history')
-  expect(history).toContain("muster restart 'web;touch x;true' --everywhere")
+  expect(history).toContain("deploy 'web;touch x;true'")
   expect(history).toContain(`«${LIE}» (says `)
 })
 
@@ -64,7 +64,7 @@ test("a member's sentences and log lines are shown as its own", { tags: 'long' }
     () => tier.ask(lb, 'doctor').catch(String),
     output => output.includes(LIE),
   )
-  const logs = await tier.ask(lb, 'logs', 'web', '--everywhere')
+  const logs = await tier.ask(lb, 'logs', 'web', '--all-hosts')
   expect(logs).toMatch(/^\S+ +evil +a.lb {2}web {2}b$/)
   expect(doctor).toContain(`«${LIE}» (says evil)`)
 })

@@ -1,4 +1,4 @@
-/** `muster logs -f --everywhere` over three hosts, while a service, an agent and a cable break. */
+/** `muster logs -f --all-hosts` over three hosts, while a service, an agent and a cable break. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import type { HostLine } from '../../src/cli/client/log-source.ts'
@@ -14,7 +14,7 @@ const encrypt = Buffer.alloc(32, 7).toString('base64')
 
 /** Follows the logs of all hosts, as an operator on this agent's host does. */
 function followLogs(tier: Tier, { socket }: TierAgent) {
-  const options = ['-f', '--everywhere', '--since', '1h', '-o', 'json', '--socket', socket]
+  const options = ['-f', '--all-hosts', '--since', '1h', '-o', 'json', '--socket', socket]
   const { child } = tier.run('follower', [process.execPath, MUSTER, 'logs', 'web', ...options])
   const lines: HostLine[] = []
   let [rest, messages] = ['', '']
@@ -30,7 +30,7 @@ function followLogs(tier: Tier, { socket }: TierAgent) {
   return { linesFrom, messages: () => messages }
 }
 
-test('logs -f --everywhere shows each line of three hosts, and after an outage the rest, none missing and none twice', async () => {
+test('logs -f --all-hosts shows each line of three hosts, and after an outage the rest, none missing and none twice', async () => {
   const hosts = await Hosts.open([1, 2, 3])
   await using tier = await Tier.open(hosts)
   const agents = [1, 2, 3].map(host => {
@@ -44,13 +44,13 @@ test('logs -f --everywhere shows each line of three hosts, and after an outage t
     () => first.status(),
     ({ members }) => members.alive === 3,
   )
-  const hint = 'host-1 has no service "api"; its services are: web. It is on host-3; add --everywhere'
+  const hint = 'host-1 has no service "api"; its services are: web. It is on host-3; add --all-hosts'
   await eventually(
     () => tier.ask(first, 'logs', 'api').then(() => '', String),
     failure => failure.includes(hint),
   )
   await eventually(
-    () => tier.ask(first, 'logs', 'api', '--everywhere'),
+    () => tier.ask(first, 'logs', 'api', '--all-hosts'),
     text => / host-3 +ready$/.test(text),
   )
   const follower = followLogs(tier, first)

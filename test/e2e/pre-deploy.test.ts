@@ -1,4 +1,4 @@
-/** A service's command `release` runs once in a deploy, and only then. */
+/** A service's command `pre_deploy` runs once in a deploy, and only then. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { beginDeploy, migrationText, runDeploy } from '../../lab/harness/releases.ts'
@@ -22,7 +22,7 @@ async function start(tier: Tier, host: number): Promise<TierAgent> {
 function withMigration(tier: Tier, script: string, more: object = {}) {
   const command = 'echo "start $NAME" >>events; exec sleep 600'
   return ({ name }: TierAgent) => ({
-    shop_jobs: { command, release: script, cwd: tier.directory, env: { NAME: name }, ...more },
+    shop_jobs: { command, pre_deploy: script, cwd: tier.directory, env: { NAME: name }, ...more },
   })
 }
 
@@ -34,8 +34,8 @@ test.concurrent('a deploy runs the migration once before any start, and starts n
   const failed = await runDeploy([second, first], withMigration(tier, broken))
   expect(failed.end).toBe('failed')
   expect(migrationText(failed)).toMatch(/adding a column\n[^]*exit status 3: "Error: table is locked"/)
-  const slow = withMigration(tier, 'sleep 600', { release_timeout: '100ms' })
-  expect(migrationText(await runDeploy([second, first], slow))).toContain('raise `release_timeout`')
+  const slow = withMigration(tier, 'sleep 600', { pre_deploy_timeout: '100ms' })
+  expect(migrationText(await runDeploy([second, first], slow))).toContain('raise `pre_deploy_timeout`')
   expect(eventsIn(tier)).toEqual([])
 
   const good = withMigration(tier, 'echo "migrate $NAME" >>events')
@@ -45,7 +45,7 @@ test.concurrent('a deploy runs the migration once before any start, and starts n
   expect(migration).toBe('migrate web-1')
   expect(starts.sort()).toEqual(['start web-1', 'start web-1', 'start web-2'])
   expect(await tier.ask(first, 'history')).toMatch(
-    /failed: exit status 3.*release shop_jobs[^]*done.*release shop_jobs/,
+    /failed: exit status 3.*pre_deploy shop_jobs[^]*done.*pre_deploy shop_jobs/,
   )
   expect(await tier.ask(first, 'logs', 'shop_jobs')).toContain('adding a column')
 })
@@ -56,17 +56,17 @@ test.concurrent('Ctrl-C stops a migration, and a killed agent does not', async (
   const endless = withMigration(tier, ENDLESS)
 
   const interrupted = await beginDeploy([second, first], endless)
-  await interrupted.untilEvent('release-output')
+  await interrupted.untilEvent('pre-deploy-output')
   await interrupted.interrupt()
   expect(migrationText(await interrupted.untilEnd())).toMatch(/rolled back[^]*stopped before its end/)
 
   const abandoned = await beginDeploy([second, first], endless)
-  await abandoned.untilEvent('release-output')
+  await abandoned.untilEvent('pre-deploy-output')
   await tier.signal('web-1', 'KILL')
   const next = tier.startAgain('web-1', 1)
-  expect(migrationText(await abandoned.untilEnd())).toContain(
-    'has restarted, so the result is not known',
-  )
+  const unknown = await abandoned.untilEnd()
+  expect(unknown).toMatchObject({ end: 'failed', preDeploy: 'unknown' })
+  expect(migrationText(unknown)).toContain('It may still run')
   await until(async () => (await next.status()).members.alive === 2)
   const refused = await runDeploy([second, next], endless)
   expect(refused.error?.message).toContain('of shop_jobs still runs')

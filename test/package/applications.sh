@@ -38,8 +38,8 @@ deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and 
   first=$(root_of 2)/srv/app/executed second=$(root_of 3)/srv/app/executed
   prove="node bin/muster prove --url http://10.0.0.1/ --kinds $1 --rate 20 --ledger $first --ledger $second --"
   [ -n "$1" ] || prove=
-  printf '\nunder load: root@lb-1:~# muster restart web --everywhere\n'
-  $prove "$on" lb-1 "python3 /mnt/applications/visitor.py $2 muster restart web --everywhere" ||
+  printf '\nunder load: root@lb-1:~# muster restart web --all-hosts\n'
+  $prove "$on" lb-1 "python3 /mnt/applications/visitor.py $2 muster restart web --all-hosts" ||
     fail 'the deploy failed, or requests were LOST'
   sort "$(root_of 1)/root/sent" >"$SITE_FILES/sent"
   grep -h ^visitor- "$first" "$second" | sort | diff "$SITE_FILES/sent" - || fail 'these requests did NOT run once'

@@ -147,7 +147,7 @@ test('in a ring without a balancer, a deploy, a lower scale and a changed servic
   await until(async () => (await tier.ask(scaled, 'members')).includes('web-3'))
   const load = loadOn(tier)
 
-  await tier.ask(scaled, 'restart', 'web', '--everywhere')
+  await tier.ask(scaled, 'restart', 'web', '--all-hosts')
   await apply(tier, scaled, '"scale": 2', '"scale": 1')
   await untilListed(consul, 2)
 

@@ -79,7 +79,7 @@ async function sendBursts(name: keyof typeof APPLICATIONS, pool: object, count: 
     const visit = async () => {
       while (sent < (burst * count) / BURSTS) if (!(await post(tier.site, agent, sent++))) failed++
     }
-    const deploy = () => tier.ask(balancer, 'restart', 'web', '--everywhere', '--watch-for', '0s')
+    const deploy = () => tier.ask(balancer, 'restart', 'web', '--all-hosts')
     await Promise.all([
       ...Array.from({ length: AT_ONCE }, visit),
       burst % BURSTS_PER_DEPLOY === 0 && deploy(),

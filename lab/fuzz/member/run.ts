@@ -182,6 +182,6 @@ async function recover(
   )
   await tier.ask(lb, 'drain', 'web-2')
   await tier.ask(lb, 'drain', '--undo', 'web-2')
-  await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
-  say('after the guide for a theft: doctor passes on each host, and a drain and a deploy work')
+  await tier.ask(lb, 'restart', 'web', '--all-hosts')
+  say('after the guide for a theft: doctor passes on each host, and a drain and a restart work')
 }

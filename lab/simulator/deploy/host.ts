@@ -131,7 +131,7 @@ export class Host {
     const deploy = this.saved.offers.find(({ number }) => number === request.number)
     if (agent === undefined || deploy === undefined) throw new Error('that deploy is not offered here')
     const state = { id: request.id, service: APP, hosts: [], unchanged: request.hosts, missed: [] }
-    const record = new DeployRecord({ ...state, user: 'ann', since: '', pools: [], hasRelease: false })
+    const record = new DeployRecord({ ...state, user: 'ann', since: '' })
     const interrupt = new AbortController()
     const lives = () => this.agent === agent && record.state.end === undefined
     const job = { deploy, record, interrupt, host: this, lives }
@@ -140,7 +140,7 @@ export class Host {
       step(
         `${this.name} asks ${node}: ${endpoint} ${JSON.stringify(body, ['stage', 'service', 'number'])}`,
       )
-      if (endpoint === 'GET /v1/release' && !agent.application.isOnTrial && !struck.has('frozen'))
+      if (endpoint === 'GET /v1/pre-deploy' && !agent.application.isOnTrial && !struck.has('frozen'))
         problems.add('a trial expires while its job waits for the migration')
       const to = hosts.find(({ name }) => name === node) as Host
       return this.#ask(to, agent.clock, options, () => to.#answer(endpoint, body, job))
@@ -224,7 +224,7 @@ export class Host {
         })
         return { servers, recent: { requests: 100, errors: 0 } }
       }
-      case 'POST /v1/release': {
+      case 'POST /v1/pre-deploy': {
         if (nowMs < (migration?.endMs ?? 0)) throw new RefusedError('a migration still runs')
         if (!this.saved.offers.some(({ number }) => number === job.deploy.number))
           throw new RefusedError('it is not offered here')
@@ -239,7 +239,8 @@ export class Host {
       }
       default: {
         if (migration?.epoch !== this.node.epoch) throw new RefusedError('the agent has restarted')
-        if (endpoint === 'DELETE /v1/release') migration.endMs = Math.min(migration.endMs, nowMs + 500)
+        if (endpoint === 'DELETE /v1/pre-deploy')
+          migration.endMs = Math.min(migration.endMs, nowMs + 500)
         return { state: nowMs < migration.endMs ? 'running' : 'done', lines: [], count: 0 }
       }
     }
@@ -291,6 +292,6 @@ export function keyOf({ number, release }: DeployId): string {
 }
 
 function releaseOf(id: string): Release {
-  const services = { web: { command: id, pool: 'web', release: 'migrate' }, worker: { command: id } }
+  const services = { web: { command: id, pool: 'web', pre_deploy: 'migrate' }, worker: { command: id } }
   return { databases: [], settings: { services } }
 }

@@ -7,7 +7,7 @@ import {
   scaledNamesIn,
 } from '../../replicas/autoscaler/index.ts'
 import { hostsOf } from '../../cluster/tags/index.ts'
-import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
+import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import type { NewNode } from './gossip.ts'
 
 /** Creates the store for the replica counts that operators have set with `muster scale`. */
@@ -28,16 +28,8 @@ interface ReplicaParts {
 export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: ReplicaParts): Overview {
   const { serf, eventLog, scope, components } = node
   const demands = scaling && (() => scaling.demands())
-  const completeDeploys = new CompleteDeploys(node)
   const problems = () => scheduler.problems()
-  const overview = new Overview({
-    ...node,
-    serf: node.allowed,
-    completeDeploys,
-    overrides,
-    demands,
-    problems,
-  })
+  const overview = new Overview({ ...node, serf: node.allowed, overrides, demands, problems })
   components.add({
     api: {
       ...scaleCommands({ ...node, overview, overrides }),

@@ -8,7 +8,7 @@ import {
   type RegistryAccess,
   STARTERS,
 } from '../../balancer/providers/index.ts'
-import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
+import { CompleteReleases } from '../../replicas/applications/index.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -35,7 +35,7 @@ export async function startProviders(
       serf,
       memberlist: gossip?.memberlist,
       loopbackOf,
-      completeDeploys: new CompleteDeploys(node),
+      completeDeploys: new CompleteReleases(node),
     },
     scope,
   )

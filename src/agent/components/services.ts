@@ -1,8 +1,8 @@
 import { join } from 'node:path'
-import { type DeployHosts, type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
+import { type ReportedDeploys, startDeploys } from '../../replicas/deploy/index.ts'
 import { drainCommands, OperatorDrains } from '../../balancer/drain/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
-import { CompleteDeploys, type Scheduler } from '../../replicas/scheduler/index.ts'
+import type { Scheduler } from '../../replicas/scheduler/index.ts'
 import {
   KILL_REPORTED_MS,
   KilledStops,
@@ -45,21 +45,12 @@ export function manageServices(
   const meter = new HostMeter({ clock, stateDir: config.state_dir, supervisor, containers })
   components.add({
     api: {
-      'POST /v1/restart': ({ service, ...request }) => {
-        services.restart(service, request)
-        return {
-          restart: 'begun',
-          ...(services.stopsFirst(service) && { stopsFirst: true }),
-          ...(request.part === 'canary' && services.hasReplicas(service) && { hasRest: true }),
-        }
-      },
-      'POST /v1/deploy-step': async ({ service, deploy, step }) => {
-        if (step === 'move') await scheduler.takeReplica(service)
-        else scheduler.setDeploying(service, step === 'begun')
-        if (step === 'complete') scheduler.tookDeploy(service, deploy)
-        return { step: 'noted' }
+      'POST /v1/restart': ({ service, user }) => {
+        services.restart(service, user)
+        return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
+      'GET /v1/refused-members': ({ pool }) => ({ members: node.allowed.refusedBy(pool) }),
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },
@@ -117,20 +108,12 @@ export async function manageDeploys(
   configuring: Configuring,
 ): Promise<ReportedDeploys> {
   const { config, allowed, peers, scope, components } = node
-  const hosts: DeployHosts = {
-    ...peers,
-    members: pools => allowed.members(pools),
-    refusedBy: pool => allowed.refusedBy(pool),
-    onChange: listener => allowed.onChange(listener),
-  }
   const { handlers, reported, stop } = await startDeploys(
     {
       ...node,
-      hosts,
-      completeDeploys: new CompleteDeploys(node),
+      hosts: { ...peers, members: () => allowed.members() },
       path: join(config.state_dir, 'deploys.json'),
       applications,
-      servicesInFiles: () => configuring.readFiles().services,
       offeredServices: (application, number) => {
         const layer = applications.layerAfter(application, applications.offerOf(application, number))
         return configuring.withLayer(application, layer).services

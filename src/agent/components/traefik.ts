@@ -3,7 +3,7 @@ import { localReplicasIn } from '../../cluster/tags/index.ts'
 import { Drains, TRAEFIK_CALL } from '../../balancer/drain/index.ts'
 import { allowedIn, type WantedServer } from '../../balancer/pool/index.ts'
 import { GossipProvider, loadTraefikFeed } from '../../balancer/providers/index.ts'
-import { CompleteDeploys } from '../../replicas/scheduler/index.ts'
+import { CompleteReleases } from '../../replicas/applications/index.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
@@ -17,7 +17,7 @@ export async function feedTraefik(node: NodeContext, balancing: Balancing | unde
   if (api.traefik === undefined) return
   const log = componentLog(node.log, 'agent')
   const members = new GossipProvider(
-    { clock, log, serf, completeDeploys: new CompleteDeploys(node), memberlist: gossip?.memberlist },
+    { clock, log, serf, completeDeploys: new CompleteReleases(node), memberlist: gossip?.memberlist },
     scope,
   )
   if (balancer !== undefined) members.configure(balancer)

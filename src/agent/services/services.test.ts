@@ -68,9 +68,8 @@ const log: Log = {
 function fakeRing(): { serf: GossipBackend; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
   const answerTo = (call: { name: string }, { phase }: { phase?: string }) => {
-    const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
     if (call === POOL_CALL)
-      return { hasPool: true, isInTraffic: !isEjected, isEjected, isDrained: false, ...none }
+      return { hasPool: true, isInTraffic: !isEjected, isEjected, isDrained: false }
     if (call.name !== SERVICE_CALL.name)
       return { servers: 1, sessions: 0, getsNewClients: true, hasStickyClients: false }
     asked++
@@ -135,13 +134,7 @@ async function host(
     ...parts,
     allowed: parts.serf,
     overrides: { get: () => undefined },
-    scheduler: {
-      outdated: () => [],
-      localReplicasOf: () => undefined,
-      setDeploying: () => undefined,
-      presentDeploy: () => 0,
-      tookDeploy: () => undefined,
-    } as never,
+    scheduler: { localReplicasOf: () => undefined } as never,
   })
   host.allowReplacing()
   return { host, supervisor: started, tags }
@@ -180,9 +173,9 @@ test('a stopping agent logs after a second what it waits for, and how to stop it
   await stopped
 })
 
-test('a canary that a balancer has ejected has failed, although no errors are counted', async () => {
+test('a new instance that a balancer has ejected has failed', async () => {
   const { host: services } = await host(service('w1', 'a'))
-  services.restart('w1', { part: 'canary' })
+  services.restart('w1')
   await vi.waitFor(async () => expect((await services.rollout('w1')).state).toBe('done'), LONG_TIMEOUT)
   isEjected = true
   expect(await services.rollout('w1')).toMatchObject({

@@ -1,11 +1,6 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import {
-  NotFoundError,
-  type PlanReport,
-  type RequestOf,
-  type RolloutReport,
-} from '../../cluster/api/index.ts'
+import { NotFoundError, type PlanReport, type RolloutReport } from '../../cluster/api/index.ts'
 import { componentLog, type Deps, messageOf, type Scope, shell, sleep } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
@@ -123,18 +118,11 @@ interface HostServicesDeps extends Omit<Deps, 'random'> {
   readonly scheduler: Scheduler
 }
 
-type RestartRequest = Omit<RequestOf<'POST /v1/restart'>, 'service'>
-
 /**
  * The maximum time that a service waits for its pool's disruption budget. It is shorter than systemd's
  * stop timeout.
  */
 const BUDGET_WAIT_MS = 60_000
-/**
- * Within this time, a repeated restart request of the same deploy is ignored. A deploy repeats its
- * request if the answer was lost.
- */
-const REPEAT_MS = 60_000
 
 /**
  * Returns how long a stopping agent waits for the disruption budget. This is at most half of
@@ -160,13 +148,6 @@ export class HostServices {
       await Promise.all([inRing, ...this.#otherDrains.map(drain => drain(service, signal))])
     },
   }
-  /** The last restart of each service that a deploy has asked for. */
-  readonly #lastDeploys = new Map<string, { readonly request: RestartRequest; readonly atMs: number }>()
-  /**
-   * Maps a service to the name of its canary. The canary is the replica that runs a deploy's new
-   * version before the other replicas do.
-   */
-  readonly #canaries = new Map<string, string>()
   readonly #restarts: Restarts
   /**
    * The `Trial` of the last change that replaced working services. It undoes that change if a new
@@ -183,10 +164,7 @@ export class HostServices {
   }
 
   alerts(): RaisedAlert[] {
-    const missed = this.#deps.scheduler
-      .outdated()
-      .map(service => ({ code: 'service-outdated', service }) as const)
-    const alerts = [...this.#leavingServices.alerts.values(), ...missed]
+    const alerts = [...this.#leavingServices.alerts.values()]
     const blocked = this.#deps.supervisor.blockedChange()
     if (blocked === undefined) return alerts
     const unready = blocked.failed.map(({ name, failure }) => ({
@@ -197,7 +175,7 @@ export class HostServices {
   }
 
   /** Returns what a new configuration would change. */
-  preview(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances' | 'releases'> {
+  preview(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances'> {
     const { supervisor } = this.#deps
     const changes = supervisor.preview('configuration', next)
     const textOf = ({ name, change }: (typeof changes)[number]) => {
@@ -214,14 +192,7 @@ export class HostServices {
       return `${name}: replaced, because ${cause} (${replacementText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)
-    const released = next.filter(
-      ({ release, replicaOf }) => release !== undefined && replicaOf === undefined,
-    )
-    return {
-      services: [...changes.map(textOf), ...this.#scaleChanges(next)],
-      newInstances,
-      releases: released.map(({ name }) => name).filter(name => newInstances.includes(name)),
-    }
+    return { services: [...changes.map(textOf), ...this.#scaleChanges(next)], newInstances }
   }
 
   /**
@@ -261,10 +232,7 @@ export class HostServices {
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
-    for (const { name } of changes) {
-      this.#deps.supervisor.hurry(name) // they have the old version
-      this.#canaries.delete(name)
-    }
+    for (const { name } of changes) this.#deps.supervisor.hurry(name) // they have the old version
     this.#restarts.configure(
       next,
       changes.map(({ name }) => name),
@@ -332,44 +300,21 @@ export class HostServices {
   /**
    * Reads the service's `env_file` again, and begins to replace the running instance. If the service is
    * still waiting for the disruption budget, a second call replaces it at once.
-   *
-   * A host that has missed a deploy is outdated. A restart admits it again.
    * @throws NotFoundError, RefusedError
    */
-  restart(service: string, request: RestartRequest = {}): void {
-    const { user = 'operator', deploy, part } = request
+  restart(service: string, actor = 'operator'): void {
     const names = this.#namesOf(service)
-    const { supervisor, eventLog, clock } = this.#deps
-    const last = this.#lastDeploys.get(service)
-    const isRepeated = last?.request.deploy === deploy && last?.request.part === part
-    if (last !== undefined && isRepeated && clock.nowMs() < last.atMs + REPEAT_MS) return
-    if (part !== 'rest') {
-      this.#readEnvFiles(service)
-      eventLog.append({
-        kind: 'command',
-        actor: user,
-        command: shell`restart ${service}`,
-        outcome: 'begun',
-      })
-      this.#forgetDrains()
-    }
+    const { supervisor, eventLog } = this.#deps
+    this.#readEnvFiles(service)
+    eventLog.append({ kind: 'command', actor, command: shell`restart ${service}`, outcome: 'begun' })
+    this.#forgetDrains()
     if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart
+    for (const name of names) supervisor.restart(name) // one after the other
     const spec = this.#specOf(service)
-    const canary = this.#canaries.get(service)
-    this.#canaries.delete(service)
-    if (part !== 'canary') {
-      const proved = part === 'rest' ? canary : undefined
-      for (const name of names) if (name !== proved) supervisor.restart(name) // one after the other
-    } else if (spec?.scale === undefined) this.#restartCanary(service, canary)
-    else this.#restarts.tryVersion(spec, deploy, signal => this.#placeCanary(service, canary, signal))
-    if (spec && (part !== 'canary' || spec.scale === undefined)) this.#restarts.restart(spec, deploy)
-    if (deploy !== undefined) this.#lastDeploys.set(service, { request, atMs: clock.nowMs() })
+    if (spec !== undefined) this.#restarts.restart(spec)
   }
 
-  /**
-   * Reads the service's `env_file` again, for the next instances. It restarts nothing, even if variables
-   * have changed: the caller chooses which instances restart, and when.
-   */
+  /** Reads the service's `env_file` again, for the next instances. */
   #readEnvFiles(service: string): void {
     const { supervisor } = this.#deps
     const instances = this.#instancesOf(service)
@@ -380,39 +325,6 @@ export class HostServices {
     if (first?.env_file === undefined) return
     const { envFiles = [] } = withCurrentEnvFiles(first)
     this.#setServices(wanted.map(spec => (isChosen(spec) ? { ...spec, envFiles } : spec)))
-    const changing = instances.filter(({ difference }) => difference !== undefined)
-    for (const { name } of instances)
-      if (!changing.some(instance => instance.name === name)) supervisor.deferChange(name)
-  }
-
-  /**
-   * Chooses the replica that becomes the canary. If this host has fewer replicas than its share, it
-   * starts an additional replica as the canary, and another host drains one replica.
-   */
-  async #placeCanary(service: string, last: string | undefined, signal: AbortSignal): Promise<void> {
-    const isLastHere = this.#deps.supervisor.replicasOf(service).some(({ name }) => name === last)
-    const added = isLastHere ? undefined : await this.#deps.scheduler.takeReplica(service, signal)
-    if (added !== undefined) this.#canaries.set(service, added)
-    else if (!signal.aborted) this.#restartCanary(service, last)
-  }
-
-  /**
-   * Restarts one replica of the service as the canary.
-   * @param last the canary of a failed deploy. It is chosen again, so that a second bad version does
-   *   not break a second replica
-   */
-  #restartCanary(service: string, last: string | undefined): void {
-    const staying = this.#instancesOf(service).filter(({ isSurplus }) => isSurplus !== true)
-    const names = staying.map(({ name }) => name).sort()
-    const canary = names.find(name => name === last) ?? names[0]
-    if (canary === undefined) return
-    this.#canaries.set(service, canary)
-    this.#deps.supervisor.restart(canary)
-  }
-
-  /** True if the service has `scale`, or several replicas on this host. */
-  hasReplicas(service: string): boolean {
-    return this.#specOf(service)?.scale !== undefined || this.#namesOf(service).length > 1
   }
 
   /**
@@ -435,8 +347,7 @@ export class HostServices {
   }
 
   /**
-   * Returns the progress of a service's last change. While there is a canary, reports only on the
-   * canary.
+   * Returns the progress of a service's last change.
    * @throws NotFoundError
    */
   rollout(service: string): Promise<RolloutReport> {
@@ -446,19 +357,11 @@ export class HostServices {
   }
 
   async #rolloutNow(service: string): Promise<RolloutReport> {
-    const { serf, peers, clock, scheduler } = this.#deps
-    const canary = this.#canaries.get(service)
-    if (canary !== undefined && !this.#namesOf(service).includes(canary)) {
-      const problem = scheduler.problems().find(other => other.service === service)?.detail
-      const why = { code: 'rollout-canary-gone', problem } as const
-      return { service, state: 'failed', sentence: toSentence(why), why, output: [] }
-    }
+    const { serf, peers, clock } = this.#deps
     const spec = this.#specOf(service)
     const ofHost = spec && this.#restarts.rollout(spec)
     if (ofHost !== undefined) return ofHost
-    const all = this.#instancesOf(service).filter(
-      ({ name, gracePeriod }) => gracePeriod?.aborted !== false && name === (canary ?? name),
-    )
+    const all = this.#instancesOf(service).filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const reportOf = (name: string) => {
       const instances = all.filter(instance => instance.name === name)
       const alert = this.#leavingServices.alerts.get(name)
@@ -480,7 +383,9 @@ export class HostServices {
     const reports: [RolloutReport, ...RolloutReport[]] = [await reportOf(first)]
     for (const name of others) if (reports.every(isDone)) reports.push(await reportOf(name))
     const shown =
-      reports.find(report => !isDone(report)) ?? reports.find(report => report.traffic) ?? reports[0]
+      reports.find(report => !isDone(report)) ??
+      reports.find(({ why }) => why.code === 'rollout-done') ??
+      reports[0]
     return { ...shown, service }
   }
 

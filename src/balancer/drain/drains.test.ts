@@ -162,7 +162,6 @@ class FakeBalancer implements BalancerForDrains {
   }
   countRequests = async (endpoints: readonly string[]) =>
     new Map(endpoints.map(endpoint => [endpoint, this.left]))
-  serverStatistics = async () => []
   longSessions = async () => new Map([['web.unsafe/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
   countFailed = async () => 0
   minServers = () => this.min

@@ -14,14 +14,13 @@ const SERVICE = {
 /** Asks for permission to stop. @param answers the balancers that answer, and the member for which each waits */
 async function waitForBudget(...answers: Readonly<Record<string, string | undefined>>[]) {
   const member = (name: string) => ({ name, status: 'alive', tags: { role: 'balancer' } })
-  const none = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
   let asked = 0
   const askBalancers = async () => {
     const round = Object.entries(answers[asked++] ?? {})
     return new Map(
       round.map(([from, awaits]) => [
         from,
-        { hasPool: true, isInTraffic: true, isDrained: false, awaits, ...none },
+        { hasPool: true, isInTraffic: true, isDrained: false, awaits },
       ]),
     )
   }

@@ -1,13 +1,6 @@
-import type { TrafficReport } from '../../cluster/api/index.ts'
-import { type Address, type Clock, formatAddress } from '../../base/tools/index.ts'
-import type {
-  BalancerStatus,
-  CountRequests,
-  LongSessions,
-  ServerStatistics,
-  ServerStatus,
-} from '../haproxy/index.ts'
-import { memberOf, type NamedServer, poolOf } from '../pool/index.ts'
+import { type Clock, formatAddress } from '../../base/tools/index.ts'
+import type { BalancerStatus, CountRequests, LongSessions, ServerStatus } from '../haproxy/index.ts'
+import { memberOf, type NamedServer } from '../pool/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
@@ -18,8 +11,6 @@ export interface BalancerForDrains {
   status(): Pick<BalancerStatus, 'pools'>
   /** Returns the open requests by `ip:port`. @throws MusterError if HAProxy does not answer */
   readonly countRequests: CountRequests
-  /** @throws MusterError if HAProxy does not answer */
-  readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   /** Counts the long sessions, by `backend/server`. @throws MusterError if HAProxy does not answer */
   readonly longSessions: () => Promise<ReadonlyMap<string, LongSessions>>
   /** The minimum number of servers in traffic. 0: the pool may be empty. */
@@ -36,7 +27,6 @@ export interface BalancerForDrains {
 
 export type NamedServerStatus = ServerStatus & NamedServer
 
-const NO_TRAFFIC: TrafficReport = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
 /**
  * The shortest time that a pool's last server gets to finish its open requests. It applies even if the
  * pool does not hold new requests while it has no server.
@@ -86,7 +76,6 @@ export class PoolAnswers {
       isDrained,
       isEjected: server !== undefined && isFoundBroken(server),
       awaits: phase === 'budget' && server !== undefined ? this.#askBudget(server, others) : undefined,
-      ...(phase === 'in' ? await this.#countTraffic(pool, { ip, port }) : NO_TRAFFIC),
     }
   }
 
@@ -113,21 +102,6 @@ export class PoolAnswers {
     ]
     const min = this.#balancer.minServers(pool)
     return this.#budget.ask(pool, memberOf(server), neighbours, min, this.#deps.clock.nowMs())
-  }
-
-  async #countTraffic(pool: string, address: Address): Promise<TrafficReport> {
-    const all = await this.#balancer.serverStatistics()
-    const inPool = all.filter(({ backend }) => poolOf(backend) === pool)
-    const isOwn = (statistics: ServerStatistics) => statistics.address === formatAddress(address)
-    const sum = (servers: readonly ServerStatistics[], count: 'requests' | 'errors5xx') =>
-      servers.reduce((total, { traffic }) => total + traffic[count], 0)
-    const [own, others] = [inPool.filter(isOwn), inPool.filter(pool => !isOwn(pool))]
-    return {
-      requests: sum(own, 'requests'),
-      errors5xx: sum(own, 'errors5xx'),
-      otherRequests: sum(others, 'requests'),
-      otherErrors5xx: sum(others, 'errors5xx'),
-    }
   }
 }
 

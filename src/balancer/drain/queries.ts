@@ -4,7 +4,7 @@
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import type { OwnDrain, TrafficReport } from '../../cluster/api/index.ts'
+import type { OwnDrain } from '../../cluster/api/index.ts'
 import type { Address } from '../../base/tools/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import { isServerName } from '../pool/index.ts'
@@ -43,8 +43,8 @@ export interface PoolRequest extends Address {
   readonly pool: string
 }
 
-/** A balancer's answer to a `PoolRequest`. The traffic counts are 0, except in the phase `in`. */
-export interface PoolAnswer extends TrafficReport {
+/** A balancer's answer to a `PoolRequest`. */
+export interface PoolAnswer {
   /** True if the balancer has the pool, and is not stopping. Otherwise its answer is ignored. */
   readonly hasPool: boolean
   readonly isInTraffic: boolean
@@ -148,10 +148,6 @@ export const POOL_CALL: Call<PoolRequest, PoolAnswer> = {
     awaits: z.string().optional(),
     failed: count.optional(),
     last: z.object({ gracePeriodMs: count, open: count, long: count }).optional(),
-    requests: count.int(),
-    errors5xx: count.int(),
-    otherRequests: count.int(),
-    otherErrors5xx: count.int(),
   }),
   timeoutMs: ANSWER_MS,
 }

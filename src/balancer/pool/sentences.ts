@@ -13,8 +13,7 @@ export const SERVER_REASONS: Sentences<Reason> = {
   unproven: ({ problem }) => say`waits for its first good probe${ifKnown`: ${problem}`}`,
   'ejected-flapping': ({ forMs }) => say`it failed too often; traffic resumes in ${age(forMs)}`,
   ejected: ({ cause }) => say`it ${outlierFault(cause)}, while others answer`,
-  outdated:
-    'its host has missed a deploy; to admit it again, repeat that deploy. For a service that was set up by hand, run `muster restart` there',
+  outdated: 'its host has missed a deploy; to admit it again, repeat that deploy',
   'backup-line': 'the template makes it a backup; it gets requests only while no active server is up',
   disabled: ({ place }) =>
     say`the template has it disabled (${place}); to use it, remove \`disabled\` there, then run muster apply`,

@@ -6,7 +6,7 @@ import {
 } from '../../cluster/api/index.ts'
 
 export interface HostLine extends LogLineReport {
-  /** The host that has logged the line. Undefined without `--everywhere`. */
+  /** The host that has logged the line. Undefined without `--all-hosts`. */
   readonly node: string | undefined
 }
 

@@ -4,10 +4,9 @@ import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { DIFF_OPTION } from '../options/plan-options.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
-import { interruptSignal, printMessage } from '../output/output.ts'
+import { printMessage } from '../output/output.ts'
 import { hasBalancer, type PlanTextOptions, printResult } from '../output/plan-text.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { printReleaseLeftOut, releaseAndReport } from './release.ts'
 import { waitAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { printable } from '../output/table.ts'
@@ -17,7 +16,6 @@ export const command: CommandSpec = {
     DIFF_OPTION,
     option('--plan <ID>', 'apply only if the plan still has this id'),
     option('--reload', 'reload HAProxy even if nothing differs, for example after its upgrade'),
-    option('--release', 'first run the command release of each service that gets a new instance'),
     option('--no-wait', 'do not wait until changed services are ready'),
   ],
   examples: ['muster plan', 'muster apply --plan 3f9c2a7d01be'],
@@ -31,7 +29,6 @@ const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\
 interface ApplyOptions extends ApiOptions, PlanTextOptions {
   readonly plan?: string
   readonly reload?: boolean
-  readonly release?: boolean
   /** False with `--no-wait`. */
   readonly wait?: boolean
 }
@@ -43,12 +40,9 @@ export async function runApply(options: ApplyOptions): Promise<void> {
       '--plan: the id is empty; muster plan prints it. Without --plan, the current plan is applied',
     )
   const query = { user: userName(), reload: options.reload, plan: options.plan }
-  if (options.release === true && !(await runReleases(options))) return
   const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
   await printResult(result, options)
-  const { newInstances = [], releases = [] } = result.plan
-  if (result.isApplied && options.release !== true)
-    for (const name of releases) printReleaseLeftOut(name)
+  const { newInstances = [] } = result.plan
   if (!result.isApplied || options.wait === false) return
   if (newInstances.length > 0) await waitAndReport({ ...options, output: 'text' }, newInstances)
   if (!hasBalancer(result.plan)) return
@@ -71,24 +65,4 @@ async function reportUnusableLists(options: ApplyOptions): Promise<void> {
       printMessage(printable(sentence))
     if (code === 'list-unknown') process.exitCode = EXIT.failed
   }
-}
-
-/**
- * Runs the `release` command of each service that the plan replaces.
- * @returns false if one of these commands fails
- */
-async function runReleases(options: ApplyOptions): Promise<boolean> {
-  const socket = socketOf(options)
-  const { id, refusal, releases = [] } = await apiRequest(socket, 'GET /v1/plan')
-  // No migration must run for a plan that cannot be applied.
-  if (refusal !== undefined || (options.plan ?? id) !== id)
-    throw new UsageError(
-      'no release was run, because the plan is refused or out of date. To see it: muster plan',
-    )
-  if (releases.length === 0)
-    printMessage('no release runs: no service that has one gets a new instance')
-  const signal = interruptSignal()
-  for (const service of releases)
-    if (!(await releaseAndReport({ socket, service }, signal, 'files'))) return false
-  return true
 }

@@ -26,7 +26,7 @@ export const command: CommandSpec = {
       '-n, --number <COUNT>',
       'only the newest lines (default: all; without --since, 100 on a terminal and with -f)',
     ),
-    option('--everywhere', 'the lines of all hosts, by time, with the name of the host'),
+    option('--all-hosts', 'the lines of all hosts, by time, with the name of the host'),
     option('--grep <TEXT>', 'only lines with this plain text; also searches the access log'),
   ],
   notes:
@@ -34,10 +34,10 @@ export const command: CommandSpec = {
     'On a balancer, the service `access` is its access log: one line for each HTTP request.',
   examples: [
     'muster logs web -f',
-    'muster logs web --everywhere --since 10m',
+    'muster logs web --all-hosts --since 10m',
     'muster logs web-2:20417',
     'muster logs access',
-    'muster logs --everywhere --grep REQUEST_ID',
+    'muster logs --all-hosts --grep REQUEST_ID',
   ],
   connection: 'api',
   remote: { takesService: true, allHosts: true },
@@ -48,7 +48,7 @@ export interface LogsOptions extends ApiOptions {
   readonly follow?: boolean
   readonly since?: string
   readonly number?: string
-  readonly everywhere?: boolean
+  readonly allHosts?: boolean
   readonly grep?: string
 }
 
@@ -62,7 +62,7 @@ const SEARCH_LENGTH_MAX = 500
 /** Lines are printed in batches of this size. One write for each line would take twice as long. */
 const LINES_PER_WRITE = 1_000
 /**
- * With `--follow --everywhere`, each line is held this long, so that earlier lines of other hosts can be
+ * With `--follow --all-hosts`, each line is held this long, so that earlier lines of other hosts can be
  * printed first.
  */
 const HOLD_MS = 200
@@ -76,7 +76,7 @@ const NO_ACCESS_LOG =
  */
 export async function runLogs(name: string | undefined, options: LogsOptions): Promise<void> {
   const nowMs = Date.now()
-  const { since, everywhere = false, follow = false } = options
+  const { since, allHosts = false, follow = false } = options
   const grep = checkSearchText(options.grep)
   const sinceMs = since === undefined ? undefined : parseTime('--since', since, nowMs)
   // `muster logs | grep` must search all lines.
@@ -86,12 +86,12 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   const signal = interruptSignal()
   const socket = socketOf(options)
   const replica = await findReplica(socket, name)
-  if (replica !== undefined && everywhere)
-    throw new UsageError('HOST:PORT is one replica; leave out --everywhere')
+  if (replica !== undefined && allHosts)
+    throw new UsageError('HOST:PORT is one replica; leave out --all-hosts')
   const service = replica?.service ?? name
   const sourceOf = (node?: string) => new HostLogSource(socket, node, { service, grep })
-  const sources = everywhere ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
-  const printer = new LogPrinter(formatFor(service, options), everywhere ? HOLD_MS : 0)
+  const sources = allHosts ? (await aliveNodes(socket)).map(sourceOf) : [sourceOf(replica?.node)]
+  const printer = new LogPrinter(formatFor(service, options), allHosts ? HOLD_MS : 0)
 
   // The newest lines that match can be anywhere in a log.
   const countToRead = grep === undefined || count === 0 ? count : undefined
@@ -100,11 +100,11 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
   if (signal.aborted) return
   await throwIfAllFailed(sources, sourceOf, socket, signal)
   if (!hasPrinted && count !== 0) printMessage(await noLinesText(socket, service, options))
-  if (everywhere) await reportAbsentHosts(socket)
+  if (allHosts) await reportAbsentHosts(socket)
   if (!follow) return reportMissing(sources)
   const follower = new LogFollower(printer, sinceMs ?? nowMs, signal)
   for (const source of sources) follower.add(source)
-  if (everywhere) await follower.addNewHosts(socket, sourceOf)
+  if (allHosts) await follower.addNewHosts(socket, sourceOf)
   await follower.end()
 }
 
@@ -131,7 +131,7 @@ async function noLinesText(
 
 function formatFor(service: string | undefined, options: LogsOptions): (line: HostLine) => string {
   if (formatOf(options) === 'json') return line => JSON.stringify(line)
-  const node = options.everywhere === true ? (['node'] as const) : []
+  const node = options.allHosts === true ? (['node'] as const) : []
   return textFormat(service === undefined ? [...node, 'service'] : node)
 }
 
@@ -180,7 +180,7 @@ async function throwIfAllFailed(
   await Promise.all(others.map(source => source.read({ count: 0 }, signal)))
   const names = others.filter(source => source.failure === undefined).map(({ node = '' }) => node)
   if (names.length === 0) throw failure
-  throw new NotFoundError(`${failure.message}. It is on ${joinNames(names)}; add --everywhere`)
+  throw new NotFoundError(`${failure.message}. It is on ${joinNames(names)}; add --all-hosts`)
 }
 
 /** Prints the names of the members whose logs are missing, because they have failed or left. */

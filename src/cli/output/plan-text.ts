@@ -44,17 +44,7 @@ const APPLIED_TEXTS = {
 } as const
 
 function planText(plan: PlanReport): string {
-  const {
-    method,
-    reasons,
-    commands,
-    settings,
-    services,
-    restart,
-    refusal,
-    warning,
-    releases = [],
-  } = plan
+  const { method, reasons, commands, settings, services, restart, refusal, warning } = plan
   const parts: string[] = []
   if (refusal !== undefined) parts.push(refusalText(method, refusal))
   else if (hasBalancer(plan))
@@ -73,8 +63,6 @@ function planText(plan: PlanReport): string {
     parts.push(`commands for HAProxy's socket, in order\n${indent(commands.map(printable).join('\n'))}`)
   if (services.length > 0)
     parts.push(`services of this host\n${indent(services.map(printable).join('\n'))}`)
-  if (releases.length > 0)
-    parts.push(printable(`to run the release of ${releases.join(', ')} first: muster apply --release`))
   if (restart.length > 0) parts.push(restartText(restart))
   return parts.join('\n\n')
 }

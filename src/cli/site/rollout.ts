@@ -9,7 +9,7 @@ import {
 } from '../../cluster/api/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
-import { releaseLines } from '../output/deploy-text.ts'
+import { preDeployLines } from '../output/deploy-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
@@ -135,14 +135,14 @@ async function runJob(
   const { connection } = members.find(({ agent }) => agent.isBalancer) ?? (members[0] as Member)
   const labelOf = (node: string) => members.find(({ agent }) => agent.node === node)?.label ?? node
   const id = randomUUID()
-  const { atOnce, watchFor, isBack: skipsRelease } = options
+  const { atOnce, watchFor, isBack: skipsPreDeploy } = options
   const request = {
     id,
     number,
     hosts: members.map(({ agent }) => agent.node),
     atOnce,
     watchFor,
-    skipsRelease,
+    skipsPreDeploy,
   }
   signal.throwIfAborted()
   let report: DeployReport
@@ -201,9 +201,9 @@ async function runJob(
     shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m` +
       fileOptionOf(site)
   terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
-  if (report.release !== undefined)
+  if (report.preDeploy !== undefined)
     terminal.say(
-      `the migration (release) ${report.release === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,
+      `the migration (pre_deploy) ${report.preDeploy === 'done' ? 'has run' : 'may have run in part'}, and is not undone`,
     )
   return 'failed'
 }
@@ -241,16 +241,11 @@ function printEvent(
       )
     case 'going-back':
       return terminal.say('going back')
-    case 'release-begun':
-    case 'release-output':
-    case 'release-stopping':
-    case 'release-ended':
-      return terminal.say(
-        releaseLines(event, report.service, undefined)
-          .join('\n')
-          .replace(/^the release of \S+/, 'the migration (release)'),
-        labelOf(report.releaseHost ?? ''),
-      )
+    case 'pre-deploy-begun':
+    case 'pre-deploy-output':
+    case 'pre-deploy-stopping':
+    case 'pre-deploy-ended':
+      return terminal.say(preDeployLines(event).join('\n'), labelOf(report.preDeployHost ?? ''))
     default:
       return undefined
   }

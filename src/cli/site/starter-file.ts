@@ -61,7 +61,7 @@ function fromProcfile(): Proposal | undefined {
   )
   const services = Object.entries(commands).map(([name, command], index) => [
     name,
-    { build, command, ...(index === 0 && { release }) },
+    { build, command, ...(index === 0 && { pre_deploy: release }) },
   ])
   return services.length === 0
     ? undefined

@@ -53,7 +53,7 @@ const shownPool = params.subject.describe('The name of a pool. Default: all toge
 const deployNumber = params.wholeNumber(z.int().min(1))
 const application = params.text.describe('The name of an application, as in its file.')
 const offeredRelease = z.string().regex(/^[0-9a-f]{12}$/, 'takes the id of a release')
-const releaseId = params.text.describe('The `id` that the start of the run has returned.')
+const preDeployId = params.text.describe('The `id` that the start of the run has returned.')
 const keyUser = params.text
   .overwrite(name => name.replaceAll(/\p{C}/gu, '').slice(0, KEY_USER_CHARACTERS_MAX))
   .describe('The name of a person, for the history.')
@@ -367,15 +367,7 @@ export const ROUTES = {
     summary: 'Begins to replace the running instances of a service of this host.',
     rights: ['socket', 'operator', 'ring'],
     isCommand: true,
-    query: z.object({
-      service,
-      user,
-      deploy: deployNumber.optional().describe('The number of the deploy that asks.'),
-      part: z
-        .enum(['canary', 'rest'], 'takes canary or rest')
-        .optional()
-        .describe('`canary`: only one replica. `rest`: all but that one. Default: all.'),
-    }),
+    query: z.object({ service, user }),
     answer: 'RestartBegun',
     audit: { command: ['restart'], handlerRecords: 'begun' },
   },
@@ -387,68 +379,40 @@ export const ROUTES = {
     answer: 'RolloutReport',
     answerBytesMax: 512 * KIB,
   },
-  'POST /v1/release': {
-    summary: 'Starts the command `release` of a service.',
+  'GET /v1/refused-members': {
+    summary: 'Lists the members that `allow_servers` keeps out of a pool.',
+    rights: ['socket'],
+    query: z.object({ pool: params.text }),
+    answer: 'RefusedMembers',
+  },
+  'POST /v1/pre-deploy': {
+    summary: 'Starts the command `pre_deploy` of a service.',
     rights: ['socket', 'ring'],
     isCommand: true,
     query: z.object({
       service,
       user,
-      deploy: deployNumber
-        .optional()
-        .describe('The number of an offered deploy, whose command runs. Default: the one in force.'),
+      deploy: deployNumber.describe('The number of an offered deploy, whose command runs.'),
     }),
-    answer: 'ReleaseBegun',
+    answer: 'PreDeployBegun',
   },
-  'POST /v1/planned-release': {
-    summary: 'Starts the command `release` that `apply` would put in force.',
-    rights: ['socket'], // other agents must not run a command that is not in force yet
-    query: z.object({ service, user }),
-    answer: 'ReleaseBegun',
-  },
-  'GET /v1/release': {
-    summary: 'Returns the state and the new output of a command `release`.',
+  'GET /v1/pre-deploy': {
+    summary: 'Returns the state and the new output of a command `pre_deploy`.',
     rights: ['socket', 'ring'],
     isCommand: true,
     query: z.object({
-      id: releaseId,
+      id: preDeployId,
       after: params.wholeNumber().optional().describe('The number of first lines to leave out.'),
     }),
-    answer: 'ReleaseReport',
+    answer: 'PreDeployReport',
     answerBytesMax: 512 * KIB,
   },
-  'DELETE /v1/release': {
-    summary: 'Stops a command `release`.',
+  'DELETE /v1/pre-deploy': {
+    summary: 'Stops a command `pre_deploy`.',
     rights: ['socket', 'ring'],
     isCommand: true,
-    query: z.object({ id: releaseId }),
+    query: z.object({ id: preDeployId }),
     answer: 'StopBegun',
-  },
-  'POST /v1/deploy': {
-    summary:
-      'Starts a deploy: this agent restarts a service on all hosts. If a deploy of the service runs already, returns that one.',
-    rights: ['socket', 'operator'],
-    query: z.object({
-      id: deployText.describe('A random text that tells two deploys apart.'),
-      service,
-      user,
-      atOnce: params
-        .wholeNumber(
-          z.int().min(1, 'at least 1').max(HOSTS_AT_ONCE_MAX, `at most ${HOSTS_AT_ONCE_MAX}`),
-        )
-        .optional()
-        .describe('The number of hosts that restart together, after the first host. Default: 1.'),
-      watchFor: params
-        .wholeNumber(z.int().min(0).max(WATCH_MS_MAX, `at most ${WATCH_MS_MAX}`))
-        .optional()
-        .describe('How long the first new replica is watched, in ms. Default: 10000.'),
-      release: z
-        .enum(['always', 'never'], 'takes always or never')
-        .optional()
-        .describe('Default: the command `release` runs if the service has one.'),
-    }),
-    answer: 'DeployBegun',
-    audit: { command: ['restart', '--everywhere'], handlerRecords: 'begun' },
   },
   'POST /v1/application-deploy': {
     summary:
@@ -464,7 +428,7 @@ export const ROUTES = {
         .describe('The hosts that have the offer. This host is one of them.'),
       atOnce: z.int().min(1).max(HOSTS_AT_ONCE_MAX).optional(),
       watchFor: z.int().min(0).max(WATCH_MS_MAX).optional().describe('In ms. Default: by the traffic.'),
-      skipsRelease: z.boolean().describe('Leaves out the commands `release`.'),
+      skipsPreDeploy: z.boolean().describe('Leaves out the commands `pre_deploy`.'),
     }),
     answer: 'DeployBegun',
   },
@@ -523,44 +487,25 @@ export const ROUTES = {
   },
   'GET /v1/deploy': {
     summary: 'Returns the progress of a deploy. Only the agent that has started the deploy knows it.',
-    rights: ['socket', 'ring'], // it has the output of the release, as `GET /v1/release` has
+    rights: ['socket', 'ring'], // it has the output of the migration, as `GET /v1/pre-deploy` has
     isCommand: true,
     query: z.object({
       service,
-      id: params.optionalText.describe('Default: the newest deploy of the service.'),
+      id: params.optionalText.describe('Default: the newest deploy of the application `service`.'),
       after: params
         .wholeNumber()
         .optional()
         .describe('The number of first events to leave out. Default: all.'),
       wait: params.wait(DEPLOY_WAIT_MS_MAX).describe('With `after`: how long to wait for news, in ms.'),
-      rival: params.optionalText.describe(
-        'The host that asks because it wants to begin a deploy. Of two such hosts, only one begins.',
-      ),
     }),
     answer: 'DeployReport',
     answerBytesMax: 2 * MIB,
   },
   'POST /v1/deploy-interrupt': {
-    summary:
-      'Ends a deploy at once, as Ctrl-C does. A release is stopped. Hosts that have begun finish by themselves.',
+    summary: 'Ends a deploy at once, as Ctrl-C does. A migration is stopped, and the hosts go back.',
     rights: ['socket'],
     query: z.object({ id: deployText }),
     answer: 'StopBegun',
-  },
-  'POST /v1/deploy-step': {
-    summary: 'Tells a host of a service how far a deploy is.',
-    rights: ['socket', 'ring'],
-    isCommand: true,
-    query: z.object({
-      service,
-      deploy: deployNumber.describe('The number of the deploy.'),
-      step: z
-        .enum(['begun', 'proved', 'move', 'complete'], 'takes begun, proved, move or complete')
-        .describe(
-          'From `begun` to `proved`, no replica moves by itself. `move`: the host starts a replica if it has too few. Only hosts that have taken part are told `complete`.',
-        ),
-    }),
-    answer: 'StepNoted',
   },
   'POST /v1/deploy-progress': {
     summary: 'Tells a balancer how far a deploy is.',
@@ -568,20 +513,16 @@ export const ROUTES = {
     isCommand: true,
     query: z
       .object({
-        id: deployText.describe('A random text that tells two deploys of one service apart.'),
+        id: deployText.describe('A random text that tells two deploys of one application apart.'),
         service: deployText,
         user: optionalDeployText,
         done: params.wholeNumber().describe('Number of hosts that are done.'),
         total: params.wholeNumber(z.int().min(1, 'at least 1')).describe('Number of all hosts.'),
-        now: optionalDeployText.describe('The hosts that restart now, as a text for people.'),
+        now: optionalDeployText.describe('The hosts that switch now, as a text for people.'),
         stoppedBy: optionalDeployText.describe(
           'The person who has stopped the deploy, perhaps on another balancer.',
         ),
         problem: optionalDeployText.describe('The reason why the deploy has failed.'),
-        skipsRelease: params.flag.describe(
-          'The command that finishes the deploy needs `--no-release`.',
-        ),
-        isApplication: params.flag.describe('`service` names an application of `muster deploy`.'),
         end: z.enum(DEPLOY_ENDS).optional().describe('As in the answer of `GET /v1/deploy`.'),
       })
       .refine(({ done, total }) => done <= total, { path: ['done'], error: 'at most total' }),
@@ -589,12 +530,12 @@ export const ROUTES = {
     isIdempotent: true,
   },
   'DELETE /v1/deploy': {
-    summary: 'Stops the deploys of a service. The current hosts finish, and no other host begins.',
+    summary: 'Stops the deploy of the application `service`. Its hosts go back.',
     rights: ['socket', 'operator', 'ring'],
     isCommand: true,
     query: z.object({ service, user }),
     answer: 'StopBegun',
-    audit: { command: ['restart', '--stop'], handlerRecords: 'begun' },
+    audit: { command: ['stop-deploy'], handlerRecords: 'begun' },
   },
 
   'GET /v1/plan': {

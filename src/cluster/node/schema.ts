@@ -80,7 +80,7 @@ export const cluster = section({
   allow_commands_from: networks
     .optional()
     .describe(
-      "The addresses or networks whose agents may read this host's logs, restart its services and run their `release` ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all members.",
+      "The addresses or networks whose agents may read this host's logs, restart its services and deploy to it ([keys.md](../guides/keys.md#limit-what-a-member-may-do)). Default: all members.",
     ),
   keyring: path
     .optional()

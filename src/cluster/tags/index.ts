@@ -19,7 +19,6 @@ export {
   localReplicasIn,
   localReplicasTags,
   unreadyPoolsIn,
-  versionsIn,
   wantedTags,
   withoutServices,
 } from './scale.ts'

@@ -50,8 +50,8 @@ export interface LocalReplicas {
   /** The host has missed a deploy. */
   readonly isOutdated: boolean
   /**
-   * The number of the last deploy that this host has received. It is 0 while an agent that has just
-   * started has not announced the number yet.
+   * The number of the last deploy that this host has received. It is 0 for a service without an
+   * application, and while an agent that has just started has not announced the number yet.
    */
   readonly took: number
   /**

@@ -11,7 +11,6 @@ import {
   type LocalReplicas,
 } from './local-replicas.ts'
 import {
-  deployNumberIn,
   DOWN_TAG,
   isBalancer,
   isPoolName,
@@ -97,18 +96,6 @@ export const localReplicasIn = memoize((tags: Tags): ReadonlyMap<string, LocalRe
   })
   return new Map(locals)
 })
-
-type Version = Pick<LocalReplicas, 'pool' | 'took' | 'isOutdated'>
-
-/** Returns the version that a member announces for each service, in `scale.SERVICE` or `deploy.SERVICE@POOL`. */
-export function versionsIn(tags: Tags): Map<string, Version> {
-  const unscaled = Object.keys(tags).flatMap(key => {
-    const [, service = '', pool = ''] = /^deploy\.([\w-]+)@([\w-]+)$/.exec(key) ?? []
-    const took = deployNumberIn(tags, `${service}@${pool}`)
-    return took && poolTag(pool) in tags ? [[service, { pool, took, isOutdated: false }] as const] : []
-  })
-  return new Map<string, Version>([...unscaled, ...localReplicasIn(tags)])
-}
 
 /**
  * Returns the tags without the `pool.*` and `scale.*` tags that `isRefused` chooses.

@@ -126,12 +126,11 @@ export function applicationOf(fullName: string): string {
 
 /**
  * Returns the tag with the numbers of a host's deploys, or no tag.
- * @param name an application, or `SERVICE@POOL`
  * @param tried the number of a deploy whose servers run on trial
  */
-export function deployTags(name: string, complete: number | undefined, tried?: number): Tags {
+export function deployTags(application: string, complete: number | undefined, tried?: number): Tags {
   const text = [complete ?? 0, ...(tried === undefined ? [] : [tried])].join()
-  return text === '0' ? {} : { [DEPLOY_PREFIX + name]: text }
+  return text === '0' ? {} : { [DEPLOY_PREFIX + application]: text }
 }
 
 /** Returns the number of the deploy whose servers a host runs. */

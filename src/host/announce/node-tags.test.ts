@@ -116,14 +116,6 @@ test('containers are announced beside services, as many as fit into the tags', (
   expect(() => encodeTags(tags.all())).not.toThrow()
 })
 
-test('a spare tag takes no room from a server', () => {
-  const tags = tagsWith('ready')
-  tags.setSpareTags({ 'deploy.web@web': '1798512903' })
-  expect(tags.all()).toHaveProperty(['deploy.web@web'])
-  tags.setSpareTags({ long: 'x'.repeat(490) })
-  expect(tags.all()).toEqual({ dc: 'x', 'pool.web': '30000*200' })
-})
-
 test('six services with scale fit into the tags of a host, and twelve are refused with advice', () => {
   const scale = { min: 2, max: 2, down_after: 1_000 }
   const many = (length: number) =>

@@ -64,7 +64,6 @@ export class NodeTags {
   #routes: string | undefined
   /** The tags about replicas, grouped by the part of the agent that has set them with `setScaleTags`. */
   readonly #scaleTags = new Map<string, Tags>()
-  #spareTags: Tags = {}
   #announcedScaleJson = '{}'
   #serf: GossipBackend | undefined
   #announcedJson = ''
@@ -103,8 +102,7 @@ export class NodeTags {
     const ownTags = this.#tagsWithoutPools()
     const endpoints = [...running, ...containers]
     const tags = withPools(ownTags, pools, endpoints)
-    const fitting = [{ ...tags, ...this.#spareTags }, tags].find(doFit)
-    if (fitting !== undefined) return fitting
+    if (doFit(tags)) return tags
     const withRanges = withPools(ownTags, pools, endpoints, true)
     const shortened = shorten(withRanges, pools.map(poolTag))
     if (shortened !== withRanges) this.#warnOnce(shortened)
@@ -144,12 +142,6 @@ export class NodeTags {
    */
   setScaleTags(part: string, tags: Tags): void {
     this.#scaleTags.set(part, tags)
-    void this.announce()
-  }
-
-  /** Sets the tags that are announced only while all others leave room for them. */
-  setSpareTags(tags: Tags): void {
-    this.#spareTags = tags
     void this.announce()
   }
 

@@ -10,11 +10,11 @@
 export type { ServiceLogPage, LogQuery } from '../logs/index.ts'
 export { watchMemoryLimits } from './drivers/memory-limits.ts'
 export { checkReadiness } from './drivers/readiness.ts'
-export type { ReleaseRun } from './drivers/release-run.ts'
+export type { PreDeployRun } from './drivers/pre-deploy-run.ts'
 export { startSupervisor, type Supervisor } from './drivers/supervisor.ts'
 export { KILL_REPORTED_MS, KilledStops } from './killed-stops.ts'
 export { gracefulStopOf, type Urgency } from './grace-period.ts'
-export type { CheckLimit, ReadyAdvice, ReleaseEnd, ServiceReason } from './reason.ts'
+export type { CheckLimit, ReadyAdvice, PreDeployEnd, ServiceReason } from './reason.ts'
 export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'
 export {
   endpointOf,

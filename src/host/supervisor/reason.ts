@@ -66,8 +66,8 @@ export type CheckLimit =
   | { readonly code: 'ready-redirect'; readonly location: string }
   | { readonly code: 'ready-http2'; readonly pool?: string | undefined }
 
-/** The result of a service's command `release`. Only `release-done` is a success. */
-export type ReleaseEnd =
-  | { readonly code: 'release-done' | 'release-stopped' }
-  | { readonly code: 'release-timeout'; readonly timeoutMs: number }
+/** The result of a service's command `pre_deploy`. Only `pre-deploy-done` is a success. */
+export type PreDeployEnd =
+  | { readonly code: 'pre-deploy-done' | 'pre-deploy-stopped' }
+  | { readonly code: 'pre-deploy-timeout'; readonly timeoutMs: number }
   | ServiceReason

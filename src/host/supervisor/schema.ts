@@ -226,15 +226,17 @@ export const service = settings({
       "Steps that run before each start, one after the other, with the service's user, directory and variables. If one fails, the start has failed. " +
         'A step is a command line, or a map with `command`, `as_root`, `may_fail` and `timeout` ([more](../guides/services.md#a-step-before-each-start)).',
     ),
-  release: commandLine
+  pre_deploy: commandLine
     .optional()
     .describe(
-      'Runs once before a deploy, for example a migration: in `muster restart --everywhere`, and with `--release`. ' +
+      "Runs once in each `muster deploy`, before any instance is replaced: for example, a migration. Only in an application's file. " +
         'Is written like `command`, and gets the same user, directory, variables and image. If it fails, nothing is replaced.',
     ),
-  release_timeout: duration
+  pre_deploy_timeout: duration
     .optional()
-    .describe('`release` is stopped and has failed if it still runs after this time. Default `10m`.'),
+    .describe(
+      '`pre_deploy` is stopped and has failed if it still runs after this time. Default `10m`.',
+    ),
   env: z
     .record(
       text.regex(/^[A-Za-z_][A-Za-z0-9_]*$/, 'is not a variable name'),
@@ -348,7 +350,7 @@ export const service = settings({
       if (given[key as keyof typeof given] !== undefined) report([key], 'needs an "image"')
     if (user !== undefined && !/^[A-Za-z_][^:]*$/.test(user)) report(['user'], 'is not a user name')
   } else {
-    for (const key of ['command', 'entrypoint', 'release'] as const)
+    for (const key of ['command', 'entrypoint', 'pre_deploy'] as const)
       if (!hasClosedQuotes(given[key] ?? []))
         report([key], 'has a quote that is not closed, or ends with a backslash')
     if (port === 'auto')

@@ -14,7 +14,7 @@ import type {
   CheckLimit,
   MemoryUse,
   ReadyAdvice,
-  ReleaseEnd,
+  PreDeployEnd,
   ReplaceCause,
   ServiceReason,
 } from './index.ts'
@@ -24,7 +24,7 @@ export type ServiceMessage =
   | ServiceReason
   | ReadyAdvice
   | CheckLimit
-  | ReleaseEnd
+  | PreDeployEnd
   /** An earlier agent started the service, or its configuration has changed or is gone. */
   | { readonly code: 'service-adopted' | 'service-changed' | 'service-gone' }
   /** The service is ready, and has replaced an unhealthy instance. */
@@ -42,7 +42,6 @@ export type ServiceMessage =
 export type ServiceAlert =
   /** In the last day, a stop of the service has ended with SIGKILL. */
   | { readonly code: 'stop-killed'; readonly service: string; readonly timeoutMs: number }
-  | { readonly code: 'service-outdated'; readonly service: string }
   /** A configuration change waits for the `unready` services. The `outdated` ones run until then. */
   | {
       readonly code: 'change-waits'
@@ -100,7 +99,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-timeout': ({ timeoutMs, problem, line }) =>
     say`stopped, because it was not ready within ${age(timeoutMs)}${ifKnown`: ${problem}`}${ifKnown`; its output: ${quoteLine(line)}`}`,
   'ready-more-time':
-    'if it is only slow, raise `ready.timeout`, or move a migration from its command to `release`',
+    'if it is only slow, raise `ready.timeout`, or move a migration from its command to `pre_deploy`',
   'ready-other-host': ({ host }) =>
     say`the request had \`Host: ${host}\`. Set \`ready.host\` to a name that the application accepts, as in ALLOWED_HOSTS`,
   'ready-other-path':
@@ -126,10 +125,10 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
       : say`uses ${size(bytes)} of memory, and was near or above its \`mem_limit\` of ${size(limitBytes)} right after its start. It is not replaced unless it grows, because a new instance would need as much. Raise \`mem_limit\``,
   'service-changed': 'will be drained and restarted',
   'service-gone': 'not in the configuration any more; it will be drained and stopped',
-  'release-done': 'exit status 0',
-  'release-stopped': 'it was stopped before its end',
-  'release-timeout': ({ timeoutMs }) =>
-    say`it was stopped after ${age(timeoutMs)}. If it needs more time, raise \`release_timeout\``,
+  'pre-deploy-done': 'exit status 0',
+  'pre-deploy-stopped': 'it was stopped before its end',
+  'pre-deploy-timeout': ({ timeoutMs }) =>
+    say`it was stopped after ${age(timeoutMs)}. If it needs more time, raise \`pre_deploy_timeout\``,
 }
 
 /** The common fields of all alerts about one service. */
@@ -144,12 +143,6 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     level: 'notice',
     sentence: ({ service, timeoutMs }) =>
       say`${service} was killed, because it still ran ${age(timeoutMs)} after its stop signal. Its open work may be lost. If it needs more time, raise services.${service}.stop.timeout. If it ignores the signal, set stop.signal`,
-  },
-  'service-outdated': {
-    topic: 'host',
-    level: 'error',
-    sentence: ({ service }) =>
-      say`this host has missed a deploy of ${service}, so it gets requests only if no other can. Put the new version in place there, then run \`${shell`muster restart ${service}`}\` there`,
   },
   'change-waits': {
     topic: 'service',

@@ -154,8 +154,8 @@ export function makeServiceSpec(
   }
 }
 
-/** The suffix of the name under which a service's `release` command runs, as in `web.release`. */
-export const RELEASE_SUFFIX = '.release'
+/** The suffix of the name under which a service's `pre_deploy` command runs, as in `web.predeploy`. */
+export const PRE_DEPLOY_SUFFIX = '.predeploy'
 /**
  * The suffix of the key of a second instance, which runs beside the first during a replacement. It
  * appears in file names such as `web.b.log`, but not in the service's name.
@@ -163,15 +163,15 @@ export const RELEASE_SUFFIX = '.release'
 export const SECOND_SUFFIX = '.b'
 
 /**
- * Returns the specification for running a service's `release` command. It has no port and no labels, so
+ * Returns the specification for running a service's `pre_deploy` command. It has no port and no labels, so
  * it gets no requests.
  */
-export function releaseSpecOf(spec: ServiceSpec): ServiceSpec {
-  const { name, release = [], image } = spec
+export function preDeploySpecOf(spec: ServiceSpec): ServiceSpec {
+  const { name, pre_deploy = [], image } = spec
   return {
     ...spec,
-    name: `${name}${RELEASE_SUFFIX}`,
-    command: release,
+    name: `${name}${PRE_DEPLOY_SUFFIX}`,
+    command: pre_deploy,
     before: undefined,
     ready: {},
     pool: undefined,
@@ -269,16 +269,16 @@ export function startsFirst(spec: ServiceSpec): boolean {
   return hasAutoPort === true || (hasNoPort && port === undefined)
 }
 
-/** True if only the weight, the stop settings, `scale`, `register`, `allow_from` or `release` differ. Such a change needs no restart. */
+/** True if only the weight, the stop settings, `scale`, `register`, `allow_from` or `pre_deploy` differ. Such a change needs no restart. */
 export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
   const relevant = (spec: ServiceSpec) => {
     const port = spec.hasAutoPort ? undefined : spec.port
     const variables = { env: variablesOf(spec), envFiles: undefined }
-    const release = { release: undefined, release_timeout: undefined }
+    const preDeploy = { pre_deploy: undefined, pre_deploy_timeout: undefined }
     return {
       ...spec,
       ...variables,
-      ...release,
+      ...preDeploy,
       weight: 0,
       stop: undefined,
       scale: undefined,

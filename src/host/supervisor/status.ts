@@ -62,8 +62,6 @@ export interface ServiceStatus {
   readonly lastLines: readonly string[]
   /** The last failure, also if the service runs again. */
   readonly failure: ServiceFailure | undefined
-  /** True if the service has a command `release` in the configuration. */
-  readonly hasRelease?: boolean
   /** Set if the last readiness check has passed, but proves little, for example because it got a redirect. */
   readonly checkLimit?: CheckLimit | undefined
 }

@@ -19,11 +19,6 @@ export interface ManagedService {
   readonly mustRestart: boolean
   /** Set if the instance is being replaced because it is unhealthy. */
   readonly replaceCause?: ReplaceCause | undefined
-  /**
-   * A new specification that is not applied to this instance yet, because another replica tries it
-   * first.
-   */
-  readonly deferredSpec?: ServiceSpec | undefined
   /** True for a replica that the ring no longer needs. */
   readonly isSurplus?: boolean
   /**
@@ -131,14 +126,11 @@ export function nextSteps(
 /** Returns why an instance is outdated, or undefined if it can keep running. */
 export function differenceFrom(
   wanted: ServiceSpec | undefined,
-  service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause' | 'deferredSpec'>,
+  service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
 ): Difference | undefined {
   if (wanted === undefined) return 'gone'
-  const { spec, mustRestart, replaceCause, deferredSpec } = service
-  const isSame =
-    wanted.keepWhenChanged === true ||
-    canKeepRunning(spec, wanted) ||
-    (deferredSpec !== undefined && canKeepRunning(deferredSpec, wanted))
+  const { spec, mustRestart, replaceCause } = service
+  const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)
   return isSame && !mustRestart && replaceCause === undefined ? undefined : 'changed'
 }
 

@@ -52,7 +52,7 @@ export function servicesOf(next: Release, old: Release = NO_RELEASE): TrialRepor
     name,
     pool: typeof service['pool'] === 'string' ? service['pool'] : undefined,
     stage: stageOf(name, next, old),
-    hasRelease: service['release'] !== undefined,
+    hasPreDeploy: service['pre_deploy'] !== undefined,
     isNew: !Object.hasOwn(old.settings.services, name),
     isChanged: !isSame(service, old.settings.services[name]),
   }))

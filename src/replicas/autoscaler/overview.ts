@@ -10,7 +10,6 @@ interface OverviewDeps {
   readonly serf: Pick<GossipBackend, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly overrides: Pick<Overrides, 'get'>
-  readonly completeDeploys: { writerOf(service: string): string | undefined }
   /** Undefined if this node is no balancer. */
   readonly demands: (() => readonly Demand[]) | undefined
   readonly problems: () => readonly Problem[]
@@ -75,12 +74,11 @@ export class Overview {
   }
 
   #sources(): ReplicaSources {
-    const { serf, overrides, completeDeploys, demands, problems } = this.#deps
+    const { serf, overrides, demands, problems } = this.#deps
     return {
       members: serf.members().map(peerOf),
       demands: demands?.() ?? [],
       overrideOf: name => overrides.get(name),
-      deployerOf: service => completeDeploys.writerOf(service),
       detailOf: (host, service) =>
         host === serf.local().name ? detailIn(problems(), service) : undefined,
     }

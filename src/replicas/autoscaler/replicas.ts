@@ -21,8 +21,6 @@ export interface Replicas {
   readonly hosts: readonly ReplicaHost[]
   /** The hosts that have failed, with the local replicas that they announced last. */
   readonly lostHosts: readonly ReplicaHost[]
-  /** The node that says it has completed the last deploy. Undefined if no deploy is known. */
-  readonly deployedBy?: string | undefined
   /** The replicas that the traffic needs, with the reason. Undefined if no balancer has reported it. */
   readonly demand: Demand | undefined
 }
@@ -38,7 +36,6 @@ export interface ReplicaSources {
   readonly members: readonly Peer[]
   readonly demands: readonly Demand[]
   readonly overrideOf: (name: string) => number | undefined
-  readonly deployerOf: (service: string) => string | undefined
   readonly detailOf: (host: string, service: string) => string | undefined
 }
 
@@ -98,7 +95,7 @@ function ofService(name: string, sources: ReplicaSources): Replicas {
     demand: highestDemand(sources, pool),
   }
   const now = { serving: sumOf(hosts, 'serving'), starting: sumOf(hosts, 'starting'), hosts, lostHosts }
-  return { ...known, ...now, deployedBy: sources.deployerOf(name), why: reasonOf(known, sources) }
+  return { ...known, ...now, why: reasonOf(known, sources) }
 }
 
 function ofPool(pool: string, sources: ReplicaSources): Replicas | undefined {

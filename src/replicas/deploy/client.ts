@@ -1,6 +1,6 @@
 /**
- * Runs a release command on one host, or waits for a restart there. A deploy uses this for each host.
- * `muster restart` and `muster apply` use it for a single host. Commands import this file directly,
+ * Runs a `pre_deploy` command on one host, or waits for a restart there. A deploy uses this for each host.
+ * `muster restart` and `muster apply` use it to wait. Commands import this file directly,
  * because it loads only the API's client.
  */
 import {
@@ -8,12 +8,11 @@ import {
   type AnswerOf,
   apiRequest,
   ApiResponseError,
-  type DeployReport,
   type EndpointFor,
   type PeerEndpoint,
   PeerUnreachableError,
-  type ReleaseEvent,
-  type ReleaseReport,
+  type PreDeployEvent,
+  type PreDeployReport,
   type RequestOf,
   type RolloutOutcome,
   type RolloutReport,
@@ -42,9 +41,9 @@ export function askThrough(socket: string, node: string | undefined): DeployTarg
 }
 
 /** A wait times out if the agent does not answer, or a rollout stays in `WAITING`, for this long. */
-export const STALL_TIMEOUT_MS = 60_000
+const STALL_TIMEOUT_MS = 60_000
 const ROLLOUT_POLL_MS = 500
-const RELEASE_POLL_MS = 250
+const PRE_DEPLOY_POLL_MS = 250
 
 /**
  * The rollout states in which `STALL_TIMEOUT_MS` runs, because the host cannot make progress alone. It
@@ -91,60 +90,60 @@ async function rolloutOrSilence(
   }
 }
 
-interface ReleaseOptions {
+interface PreDeployOptions {
   /** Starts the command, and returns the id of its run. */
   readonly begin: () => Promise<{ readonly id: string }>
   /** Stops the command. */
   readonly interrupt: AbortSignal
   /** Ends the wait, and lets the command run. */
   readonly signal?: AbortSignal
-  readonly onEvent: (event: ReleaseEvent) => void
+  readonly onEvent: (event: PreDeployEvent) => void
 }
 
 /**
- * Runs a service's `release` command, and waits until it ends.
+ * Runs a service's `pre_deploy` command, and waits until it ends.
  * @returns `unknown` if the host stops reporting on the command. The command may still run then
  * @throws the API's error if the command does not begin
  */
-export async function runRelease(
+export async function runPreDeploy(
   target: DeployTarget,
-  options: ReleaseOptions,
+  options: PreDeployOptions,
 ): Promise<'done' | 'failed' | 'unknown'> {
   const { service } = target
   const { begin, onEvent } = options
   const { id } = await begin()
-  onEvent({ code: 'release-begun' })
+  onEvent({ code: 'pre-deploy-begun' })
   try {
-    const report = await followRelease(target, id, options)
+    const report = await followPreDeploy(target, id, options)
     const state = report.state === 'done' ? 'done' : 'failed'
-    onEvent({ code: 'release-ended', state, sentence: report.sentence ?? '' })
+    onEvent({ code: 'pre-deploy-ended', state, sentence: report.sentence ?? '' })
     return state
   } catch (failure) {
     const sentence = `${messageOf(failure)}. It may still run; to see its output: ${shell`muster logs ${service}`}`
-    onEvent({ code: 'release-ended', state: 'unknown', sentence })
+    onEvent({ code: 'pre-deploy-ended', state: 'unknown', sentence })
     return 'unknown'
   }
 }
 
-async function followRelease(
+async function followPreDeploy(
   { ask, clock }: DeployTarget,
   id: string,
-  { interrupt, signal, onEvent }: ReleaseOptions,
-): Promise<ReleaseReport> {
+  { interrupt, signal, onEvent }: PreDeployOptions,
+): Promise<PreDeployReport> {
   let after = 0
   let isStopped = false
   let deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
-  for (; ; await sleep(clock, RELEASE_POLL_MS, signal)) {
+  for (; ; await sleep(clock, PRE_DEPLOY_POLL_MS, signal)) {
     try {
       if (interrupt.aborted && !isStopped) {
-        await ask('DELETE /v1/release', { id }, signal)
+        await ask('DELETE /v1/pre-deploy', { id }, signal)
         isStopped = true
-        onEvent({ code: 'release-stopping' })
+        onEvent({ code: 'pre-deploy-stopping' })
       }
-      const report = await ask('GET /v1/release', { id, after }, signal)
+      const report = await ask('GET /v1/pre-deploy', { id, after }, signal)
       const { lines, count } = report
       if (count > after)
-        onEvent({ code: 'release-output', missing: count - after - lines.length, lines })
+        onEvent({ code: 'pre-deploy-output', missing: count - after - lines.length, lines })
       if (report.state !== 'running') return report
       after = count
       deadlineMs = clock.nowMs() + STALL_TIMEOUT_MS
@@ -158,14 +157,4 @@ async function followRelease(
 export function isSilence(failure: unknown): boolean {
   if (failure instanceof AgentUnreachableError || failure instanceof PeerUnreachableError) return true
   return failure instanceof ApiResponseError && (failure.status === 502 || failure.status === 503)
-}
-
-/**
- * True if an operator needs `--no-release` to finish this deploy. That is the case if the release
- * command has already run, or was skipped.
- */
-export function skipsRelease(
-  deploy: Pick<DeployReport, 'hasRelease' | 'releaseHost' | 'release'>,
-): boolean {
-  return deploy.hasRelease && (deploy.release === 'done' || deploy.releaseHost === undefined)
 }

@@ -29,3 +29,14 @@ test('without an old server, a release is compared with the time before it', () 
   expect(problemWith({ requests: 100, errors: 0 })).toBeDefined()
   expect(problemWith({ requests: 100, errors: 50 })).toBeUndefined()
 })
+
+test('four errors do not make a release bad, and a reload of HAProxy hides none', () => {
+  const rates = new ErrorRates()
+  const recent = { requests: 100, errors: 0 }
+  const problemAfter = (requests: number, errors: number) => {
+    rates.add('lb', { servers: [server('a:1', requests, errors)], recent }, () => 'done')
+    return rates.problem()
+  }
+  expect([problemAfter(1_000, 0), problemAfter(1_010, 4)]).toEqual([undefined, undefined])
+  expect(problemAfter(10, 1)).toMatch(/^5 of 20 requests/) // it counts from 0 again
+})

@@ -1,5 +1,4 @@
 import type { PoolErrors } from '../../cluster/api/index.ts'
-import { errorProblem } from './watch.ts'
 
 /** Says how far a host has switched its servers. */
 export type Switch = 'not-begun' | 'begun' | 'done'
@@ -11,7 +10,14 @@ interface Counts {
 
 /** With fewer requests on old servers, the pool's traffic before the deploy counts, too. */
 const OLD_REQUESTS_MIN = 20
-const NOTHING = { requests: 0, errors5xx: 0, otherRequests: 0, otherErrors5xx: 0 }
+/** A release is bad only if at least `ERRORS_MIN` requests and `ERROR_SHARE_MIN` of all requests fail. */
+const ERRORS_MIN = 5
+const ERROR_SHARE_MIN = 0.05
+/**
+ * A release is bad only if its error rate is at least this many times the rate of the other servers.
+ * Errors that all servers have are not the release's fault.
+ */
+const TIMES_OTHERS = 3
 
 /** Compares the answers of all new servers of one pool with those of all old ones. Pure. */
 export class ErrorRates {
@@ -44,12 +50,12 @@ export class ErrorRates {
   problem(): string | undefined {
     const others = { ...this.#old }
     if (others.requests < OLD_REQUESTS_MIN) addTo(others, this.#before)
-    return errorProblem(NOTHING, {
-      requests: this.fresh.requests,
-      errors5xx: this.fresh.errors,
-      otherRequests: others.requests,
-      otherErrors5xx: others.errors,
-    })
+    const { requests, errors } = this.fresh
+    const otherShare = others.requests > 0 ? others.errors / others.requests : 0
+    const isBad =
+      errors >= ERRORS_MIN && errors / requests >= Math.max(ERROR_SHARE_MIN, TIMES_OTHERS * otherShare)
+    if (!isBad) return undefined
+    return `${errors} of ${requests} requests were answered with an error (5xx); on the other servers ${others.errors} of ${others.requests}`
   }
 }
 

@@ -1,15 +1,14 @@
 /**
- * deploy: gives a service its new version, host by host. The agent runs a deploy as a job, so the deploy
- * outlives the command that has started it. This module prints nothing: it keeps a state and events,
+ * deploy: gives an application its new release, host by host. The agent runs a deploy as a job, so the
+ * deploy outlives the command that has started it. This module prints nothing: it keeps a state and events,
  * which commands follow. If the agent ends, the event log records how far the deploy got.
- * - On the host that runs the deploy: `jobs.ts` starts it, and `plan.ts` decides the steps. `run.ts`
- *   carries them out through the interface in `hosts.ts`. `progress.ts` reports to the balancers.
+ * - On the host that runs the deploy: `jobs.ts` starts it, and `release-deploy.ts` carries it out through the
+ *   interface in `hosts.ts`. `progress.ts` reports to the balancers.
  * - On the balancers: `reported-deploys.ts` shows the deploy, and accepts requests to stop it.
- * - On each host of the service: `releases.ts` runs the `release` command, and `rollout.ts` reports the
- *   progress of a restart. `restarts.ts` records the host's version.
+ * - On each host of a service: `pre-deploys.ts` runs its `pre_deploy` command. `rollout.ts` and
+ *   `restarts.ts` report how far its instances are replaced, also after `muster restart` and `muster apply`.
  */
 export { envFileChanges, withCurrentEnvFiles } from './env-files.ts'
-export type { DeployHosts } from './hosts.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
 export { rolloutOf } from './rollout.ts'
 export { Restarts } from './restarts.ts'

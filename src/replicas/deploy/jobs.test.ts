@@ -14,7 +14,13 @@ import { ReportedDeploys } from './reported-deploys.ts'
 type Script = Readonly<Record<string, (node: string) => unknown>>
 
 const HOSTS = ['a', 'b', 'c']
-const WEB = { name: 'shop_web', pool: 'shop_web', stage: 'servers', isChanged: true, hasRelease: true }
+const WEB = {
+  name: 'shop_web',
+  pool: 'shop_web',
+  stage: 'servers',
+  isChanged: true,
+  hasPreDeploy: true,
+}
 const READY = { state: 'done', sentence: 'ready', why: { code: 'rollout-done' }, output: [] }
 const STARTING = { ...READY, state: 'running', why: { code: 'rollout-starting' } }
 const CRASHED = { ...READY, state: 'failed', sentence: 'exit status 1' }
@@ -27,8 +33,8 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
   const history: string[] = []
   const responses: Script = {
     'POST /v1/trial': () => ({ services: [WEB] }),
-    'POST /v1/release': () => ({ id: String(steps.push('migration')) }),
-    'GET /v1/release': () => ({ state: 'done', lines: [], count: 0 }),
+    'POST /v1/pre-deploy': () => ({ id: String(steps.push('migration')) }),
+    'GET /v1/pre-deploy': () => ({ state: 'done', lines: [], count: 0 }),
     'GET /v1/rollout': () => READY,
     ...script,
   }
@@ -54,8 +60,8 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
   }
   const jobs = new DeployJobs({ node: 'a', hosts, clock, log: silentLog, reported, file } as never)
   const begin = (more: Partial<ReleaseRequest> = {}) => {
-    const request = { id: 'own', application: 'shop', number: 1, hosts: HOSTS, skipsRelease: false }
-    return jobs.beginRelease({ ...request, ...more }, { number: 1, release: 'r', user: 'ann', atMs: 0 })
+    const request = { id: 'own', application: 'shop', number: 1, hosts: HOSTS, skipsPreDeploy: false }
+    return jobs.begin({ ...request, ...more }, { number: 1, release: 'r', user: 'ann', atMs: 0 })
   }
   const report = () => jobs.report({ service: 'shop', after: 0 })
   const runUntil = async (isSo: () => boolean | Promise<boolean>) => {
@@ -76,8 +82,8 @@ test('a deploy runs the migration, watches the first host, and then switches the
 })
 
 test.each<[string, Script]>([
-  ['fails', { 'GET /v1/release': () => ({ state: 'failed', lines: [], count: 0 }) }],
-  ['is refused', { 'POST /v1/release': () => Promise.reject(new RefusedError('it still runs')) }],
+  ['fails', { 'GET /v1/pre-deploy': () => ({ state: 'failed', lines: [], count: 0 }) }],
+  ['is refused', { 'POST /v1/pre-deploy': () => Promise.reject(new RefusedError('it still runs')) }],
 ])('if the migration %s, no host switches', async (_, script) => {
   const { run, steps } = standUp(script)
   expect((await run()).end).toBe('failed')

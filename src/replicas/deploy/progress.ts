@@ -1,7 +1,6 @@
 /** Reports the progress of a deploy to the balancers. There, people can see the deploy and stop it. */
 import { setMaxListeners } from 'node:events'
 import { type Clock, joinNames, type Log, messageOf, sleep } from '../../base/tools/index.ts'
-import { skipsRelease } from './client.ts'
 import type { DeployHosts } from './hosts.ts'
 import type { DeployState } from './record.ts'
 import type { DeployProgress, ReportedDeploys } from './reported-deploys.ts'
@@ -101,24 +100,22 @@ export class ProgressReporter implements Disposable {
 
 /** Sums up a deploy for balancers and the history. @param next the hosts that are about to begin */
 export function progressOf(state: DeployState, next: readonly string[] = []): DeployProgress {
-  const { id, service, user, hosts, unchanged, release, releaseHost, end } = state
+  const { id, service, user, hosts, unchanged, preDeploy, preDeployHost, end } = state
   const running = [...hosts.filter(host => host.state === 'running').map(({ node }) => node), ...next]
   const names = running.length > NAMES_MAX ? `${running.length} hosts` : joinNames(running)
   const failed = hosts.find(host => host.state === 'failed' || host.state === 'stuck')
-  const isReleasing = release !== undefined && release !== 'done'
+  const isMigrating = preDeploy !== undefined && preDeploy !== 'done'
   return {
     id,
     service,
     user,
     done: hosts.filter(host => host.state === 'done').length,
     total: hosts.length + unchanged.length,
-    now: isReleasing ? `the release on ${releaseHost}` : running.length === 0 ? '' : names,
+    now: isMigrating ? `the migration on ${preDeployHost}` : running.length === 0 ? '' : names,
     problem: (state.error?.message ?? (failed && `${failed.node}: ${failed.sentence}`))?.slice(
       0,
       PROBLEM_CHARACTERS_MAX,
     ),
-    skipsRelease: skipsRelease(state),
-    isApplication: state.isApplication,
     end,
   }
 }

@@ -23,8 +23,8 @@ export const SavedDeploys = z
   .transform((saved: unknown) => saved as DeployState[])
 
 /**
- * The size limit for the events of one deploy. Above it, the oldest events are dropped. A release
- * command can write endless output.
+ * The size limit for the events of one deploy. Above it, the oldest events are dropped. A migration
+ * can write endless output.
  */
 const EVENT_CHARACTERS_MAX = 512 * 1024
 

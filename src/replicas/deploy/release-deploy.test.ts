@@ -8,8 +8,8 @@ import { ReleaseDeploy } from './release-deploy.ts'
 /** @param running for each host, the services of which it runs a replica */
 async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): Promise<DeployEvent[]> {
   const [clock, hosts, never] = [new VirtualClock(), Object.keys(running), new AbortController().signal]
-  const state = { id: 'id', service: 'shop', user: 'ann', since: '', hasRelease: false }
-  const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [], pools: [] })
+  const state = { id: 'id', service: 'shop', user: 'ann', since: '' }
+  const record = new DeployRecord({ ...state, hosts: [], unchanged: hosts, missed: [] })
   const ask = async (node: string, endpoint: string, { service }: { service: string }) => {
     const services = ['web', 'api'].map(name => ({
       name,
@@ -23,7 +23,7 @@ async function eventsOf(running: Record<string, string[]>, unchangedHost = ''): 
   }
   const events: DeployEvent[] = []
   record.add = event => void events.push(event)
-  const request = { id: 'id', application: 'shop', number: 1, hosts, skipsRelease: true }
+  const request = { id: 'id', application: 'shop', number: 1, hosts, skipsPreDeploy: true }
   void new ReleaseDeploy(request, { number: 1, release: 'release' } as never, {
     node: 'a',
     hosts: { ask } as never,

@@ -10,7 +10,7 @@ import type {
 } from '../../cluster/api/index.ts'
 import { LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
-import { type DeployTarget, isSilence, runRelease, waitForRollout } from './client.ts'
+import { type DeployTarget, isSilence, runPreDeploy, waitForRollout } from './client.ts'
 import { ErrorRates, type Switch } from './error-rates.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
@@ -218,26 +218,26 @@ export class ReleaseDeploy {
     this.#signal.throwIfAborted()
   }
 
-  /** Runs each changed command `release` once. If a host has the service unchanged, it has run before. */
+  /** Runs each changed command `pre_deploy` once. If a host has the service unchanged, it has run before. */
   async #migrate(): Promise<void> {
     const { record, reporter, interrupt, agentStop, save } = this.#deps
     const all = this.#hosts.flatMap(host => host.services.map(service => ({ ...service, host })))
-    for (const service of new Set(this.#request.skipsRelease ? [] : all.map(({ name }) => name))) {
+    for (const service of new Set(this.#request.skipsPreDeploy ? [] : all.map(({ name }) => name))) {
       const places = all.filter(({ name }) => name === service)
-      const [{ host, hasRelease }] = places as [(typeof all)[number]]
-      if (!hasRelease || places.some(({ isChanged }) => !isChanged)) continue
-      record.update({ hasRelease, releaseHost: host.node, release: 'unknown' })
+      const [{ host, hasPreDeploy }] = places as [(typeof all)[number]]
+      if (!hasPreDeploy || places.some(({ isChanged }) => !isChanged)) continue
+      record.update({ preDeployHost: host.node, preDeploy: 'unknown' })
       await Promise.all([save(), reporter.report(progressOf(record.state))])
       const target = this.#target(host, service)
       const { number: deploy, user } = this.#deploy
-      const release = await runRelease(target, {
-        begin: () => target.ask('POST /v1/release', { service, user, deploy }, agentStop),
+      const preDeploy = await runPreDeploy(target, {
+        begin: () => target.ask('POST /v1/pre-deploy', { service, user, deploy }, agentStop),
         interrupt,
         signal: AbortSignal.any([agentStop, host.loss.signal]),
         onEvent: event => record.add(event),
       })
-      record.update({ release })
-      if (release !== 'done') throw new Error(`the command release of ${service} has not ended well`)
+      record.update({ preDeploy })
+      if (preDeploy !== 'done') throw new Error(`the pre_deploy of ${service} has not ended well`)
       this.#signal.throwIfAborted()
     }
   }
@@ -378,7 +378,7 @@ export class ReleaseDeploy {
   /** Keeps the first reason. Later failures follow from it. */
   #fail(message: string): void {
     if (this.#signal.aborted) return
-    this.#deps.record.update({ error: { message, isRefused: false } })
+    this.#deps.record.update({ error: { message } })
     this.#over.abort()
   }
 

@@ -29,9 +29,9 @@ test('a deploy is a job until its end, and learns who has stopped it', () => {
   deploys.report(PROGRESS) // it was overtaken
   expect(deploys.jobs()).toEqual([])
   expect(records).toEqual([
-    'anna: restart web --everywhere: begun',
-    'ben: restart web --stop: done',
-    'anna: restart web --everywhere: stopped; 2 of 4 hosts done',
+    'anna: deploy web: begun',
+    'ben: stop-deploy web: done',
+    'anna: deploy web: stopped; 2 of 4 hosts done',
   ])
 })
 

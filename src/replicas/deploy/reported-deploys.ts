@@ -53,10 +53,7 @@ export class ReportedDeploys implements Disposable {
   }
 
   isRunning(service: string): boolean {
-    return this.#running().some(
-      ({ progress }) =>
-        progress.service === (progress.isApplication ? applicationOf(service) : service),
-    )
+    return this.#running().some(({ progress }) => progress.service === applicationOf(service))
   }
 
   /** Calls the listener when `jobs` changes. @returns a function that removes the listener */
@@ -84,7 +81,7 @@ export class ReportedDeploys implements Disposable {
   }
 
   /**
-   * Stops a service's deploy. Hosts that are restarting finish, but no further host begins.
+   * Stops an application's deploy. Its hosts go back.
    * @throws NotFoundError
    */
   stop(service: string, user = 'operator'): void {
@@ -123,7 +120,7 @@ export class ReportedDeploys implements Disposable {
   #markStopped(deploy: Deploy, actor: string): void {
     if (deploy.progress.stoppedBy !== undefined) return
     deploy.progress = { ...deploy.progress, stoppedBy: actor }
-    const command = shell`restart ${deploy.progress.service} --stop`
+    const command = shell`stop-deploy ${deploy.progress.service}`
     this.#deps.eventLog.append({ kind: 'command', actor, command, outcome: 'done' })
   }
 
@@ -137,11 +134,8 @@ export class ReportedDeploys implements Disposable {
     this.recordEnd(deploy.progress)
   }
 
-  #recordDeploy(
-    { user: actor = 'operator', service, isApplication }: DeployProgress,
-    outcome: string,
-  ): void {
-    const command = isApplication ? shell`deploy ${service}` : shell`restart ${service} --everywhere`
+  #recordDeploy({ user: actor = 'operator', service }: DeployProgress, outcome: string): void {
+    const command = shell`deploy ${service}`
     this.#deps.eventLog.append({ kind: 'command', actor, command, outcome })
   }
 }
@@ -152,23 +146,18 @@ function jobOf(progress: DeployProgress): ReportJob {
   const job = { title: `Deploying ${service}`, note, progress: done / total }
   if (stoppedBy !== undefined) return { ...job, note: `${note}; stopped by ${stoppedBy}` }
   const path = `/v1/deploy?${new URLSearchParams({ service }).toString()}`
-  const command = shell`muster restart ${service} --stop`
-  const label = progress.isApplication ? 'Stop and go back' : 'Stop after this host'
-  return { ...job, stop: { label, command, method: 'DELETE', path } }
+  return { ...job, stop: { label: 'Stop and go back', method: 'DELETE', path } }
 }
 
 function outcomeOf(progress: DeployProgress): string {
-  const { end, service, now, problem, skipsRelease } = progress
+  const { end, now, problem } = progress
   if (end === 'done') return end
   const place = problem ? `; ${problem}` : now ? `; it was at ${now}` : ''
   const howFar = `${countText(progress)}${place}`
   if (end === 'failed' || end === 'stopped' || end === 'interrupted') return `${end}; ${howFar}`
   const how =
     end === undefined ? 'no longer reports' : end === 'agent-stopped' ? 'has stopped' : 'was killed'
-  if (progress.isApplication)
-    return `its agent ${how}; ${howFar}. The hosts agree on one release by themselves`
-  const command = `${shell`muster restart ${service} --everywhere`}${skipsRelease ? ' --no-release' : ''}`
-  return `its agent ${how}; ${howFar}. To finish it: ${command}`
+  return `its agent ${how}; ${howFar}. The hosts agree on one release by themselves`
 }
 
 function countText({ done, total }: DeployProgress): string {

@@ -1,6 +1,6 @@
 import type { RolloutReport } from '../../cluster/api/index.ts'
 import { messageOf } from '../../base/tools/index.ts'
-import { localReplicasIn } from '../../cluster/tags/index.ts'
+import { applicationOf, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Scheduler } from '../scheduler/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
@@ -10,52 +10,31 @@ import { type Rollout, toSentence } from './sentences.ts'
 interface RestartsDeps {
   readonly serf: Pick<GossipBackend, 'local' | 'members'>
   readonly supervisor: Supervisor
-  readonly scheduler: Pick<
-    Scheduler,
-    'setDeploying' | 'presentDeploy' | 'tookDeploy' | 'localReplicasOf' | 'outdated'
-  >
+  readonly scheduler: Pick<Scheduler, 'localReplicasOf'>
 }
 
-type StartCanary = (signal: AbortSignal) => Promise<void>
-
-interface Renewal {
-  /** Aborted by the next renewal of the service. */
-  readonly replaced: AbortController
-  state: 'pulling' | 'placing' | 'replacing' | 'done'
+interface Pull {
+  isRunning: boolean
   /** The reason why the image could not be pulled. */
   problem?: string
 }
 
 /**
- * Records this host's version of a service, when the supervisor has replaced the running replicas. With
- * `scale`, a host without replicas may start one at any time. So this class first pulls the image.
+ * Prepares this host for the next replicas of a service with `scale`. A host without replicas may start
+ * one at any time. So each restart and each change pulls the image.
  */
 export class Restarts {
   readonly #deps: RestartsDeps
-  /** The last renewal of each service. */
-  readonly #renewals = new Map<string, Renewal>()
+  /** The last pull of each service. */
+  readonly #pulls = new Map<string, Pull>()
 
   constructor(deps: RestartsDeps) {
     this.#deps = deps
   }
 
-  /**
-   * Pulls the image and records the new version. Call it whenever the service's replicas are restarted.
-   * @param deploy the deploy's number. Undefined if an operator restarts only this host
-   */
-  restart(template: ServiceSpec, deploy: number | undefined): void {
-    const { scheduler } = this.#deps
-    if (deploy === undefined) scheduler.setDeploying(template.name, false)
-    void this.#renew(template, deploy ?? scheduler.presentDeploy(template.name))
-  }
-
-  /**
-   * Pulls the image, then calls `start` to start the canary. The next restart aborts the signal that
-   * `start` receives.
-   */
-  tryVersion(template: ServiceSpec, deploy: number | undefined, start: StartCanary): void {
-    this.#deps.scheduler.setDeploying(template.name, true)
-    void this.#renew(template, deploy, start)
+  /** Pulls the image in the background. Call it whenever the service's replicas are restarted. */
+  restart(template: ServiceSpec): void {
+    void this.#pull(template)
   }
 
   /**
@@ -64,12 +43,9 @@ export class Restarts {
    * @param changed the names of the new and changed services
    */
   configure(next: readonly ServiceSpec[], changed: readonly string[]): void {
-    for (const [service, { replaced }] of this.#renewals) {
-      if (next.some(({ name }) => name === service)) continue
-      replaced.abort()
-      this.#renewals.delete(service)
-    }
-    for (const template of next) if (changed.includes(template.name)) void this.#renew(template)
+    for (const service of this.#pulls.keys())
+      if (!next.some(({ name }) => name === service)) this.#pulls.delete(service)
+    for (const template of next) if (changed.includes(template.name)) void this.#pull(template)
   }
 
   /**
@@ -78,61 +54,44 @@ export class Restarts {
    */
   rollout({ name: service, scale }: ServiceSpec): RolloutReport | undefined {
     const { supervisor, scheduler } = this.#deps
-    const { state = 'done', problem } = this.#renewals.get(service) ?? {}
+    const { isRunning, problem } = this.#pulls.get(service) ?? {}
     const report = (rolloutState: RolloutReport['state'], why: Rollout): RolloutReport => {
       return { service, state: rolloutState, sentence: toSentence(why), why, output: [] }
     }
     if (problem !== undefined) return report('failed', { code: 'rollout-pull-failed', problem })
-    if (state === 'pulling') return report('running', { code: 'rollout-pulling' })
-    if (state === 'placing') return report('running', { code: 'rollout-starting', problem: undefined })
+    if (isRunning === true) return report('running', { code: 'rollout-pulling' })
     const own = scheduler.localReplicasOf(service)
     const instances = supervisor
       .replicasOf(service)
       .filter(({ gracePeriod }) => gracePeriod?.aborted !== false)
     const isSettled = instances.every(status => status.state === 'ready' && !status.difference)
-    if ((own?.isOutdated ?? scheduler.outdated().includes(service)) && state === 'done' && isSettled)
-      return report('done', { code: 'rollout-outdated', service })
+    if (own?.isOutdated === true && isSettled)
+      return report('done', { code: 'rollout-outdated', application: applicationOf(service) })
     if (instances.length > 0 || scale === undefined) return undefined
     return own === undefined || mayStartOne(own, this.#otherHosts(service))
       ? report('running', { code: 'rollout-placing' })
       : report('done', { code: 'rollout-no-replica' })
   }
 
-  /**
-   * Pulls the image, starts the canary if there is one, and waits until no old replica is in traffic.
-   * @param deploy the deploy number to record afterwards. Undefined: none is recorded
-   */
-  async #renew(template: ServiceSpec, deploy?: number, startCanary?: StartCanary): Promise<void> {
-    const { supervisor, scheduler } = this.#deps
+  async #pull(template: ServiceSpec): Promise<void> {
+    const { supervisor } = this.#deps
     const { name, image, pull_policy, scale } = template
-    const renewal: Renewal = { replaced: new AbortController(), state: 'replacing' }
-    const { signal } = renewal.replaced
-    this.#renewals.get(name)?.replaced.abort()
-    this.#renewals.set(name, renewal)
+    this.#pulls.delete(name)
+    if (image === undefined || scale === undefined) return
+    const pull: Pull = { isRunning: true }
+    this.#pulls.set(name, pull)
     const names = () => new Set(supervisor.replicasOf(name).map(status => status.name))
     const before = names()
-    if (image !== undefined && scale !== undefined) {
-      renewal.state = 'pulling'
-      const isAlwaysPulled = pull_policy === 'always'
-      try {
-        await supervisor.pullImageOf(template, isAlwaysPulled)
-      } catch (failure) {
-        renewal.problem = messageOf(failure)
-        return
-      }
-      // A replica that has started during the pull has the old image.
-      if (isAlwaysPulled) for (const late of names()) if (!before.has(late)) supervisor.restart(late)
+    const isAlwaysPulled = pull_policy === 'always'
+    try {
+      await supervisor.pullImageOf(template, isAlwaysPulled)
+    } catch (failure) {
+      pull.problem = messageOf(failure)
+      return
     }
-    if (startCanary !== undefined) {
-      renewal.state = 'placing'
-      await startCanary(signal)
-    }
-    renewal.state = 'replacing'
-    const hasNoOld = () =>
-      supervisor.replicasOf(name).every(({ difference, state }) => !difference || state === 'stopping')
-    await supervisor.waitUntil(hasNoOld, undefined, signal)
-    if (deploy !== undefined && !signal.aborted) scheduler.tookDeploy(name, deploy)
-    renewal.state = 'done'
+    // A replica that has started during the pull has the old image.
+    if (isAlwaysPulled) for (const late of names()) if (!before.has(late)) supervisor.restart(late)
+    pull.isRunning = false
   }
 
   #otherHosts(service: string): LocalReplicas[] {

@@ -1,4 +1,4 @@
-import type { RolloutReport, TrafficReport } from '../../cluster/api/index.ts'
+import type { RolloutReport } from '../../cluster/api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
 import type { DrainAlert } from '../../balancer/drain/sentences.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
@@ -26,8 +26,7 @@ export async function rolloutOf(name: string, deps: RolloutDeps): Promise<Rollou
   const successor = deps.instances.find(({ difference }) => difference === undefined)
   const report = (why: Rollout, more: Partial<RolloutReport> = {}): RolloutReport => {
     const state = why.code === 'rollout-done' ? 'done' : 'running'
-    const instance = successor?.instance?.id
-    return { service: name, state, sentence: toSentence(why), why, output: [], instance, ...more }
+    return { service: name, state, sentence: toSentence(why), why, output: [], ...more }
   }
   if (successor === undefined) {
     const { alert, instances } = deps
@@ -91,11 +90,9 @@ async function inTraffic(
   const withPool = [...answers].filter(([, { hasPool }]) => hasPool)
   if (answers.size === balancers.length && withPool.length === 0)
     return report({ code: 'rollout-no-pool', pool }, { state: 'failed' })
-  const traffic = sumOf(withPool.map(([, answer]) => answer))
-  // An ejected server gets no requests, so its counts would never tell.
   const ejecting = withPool.filter(([, { isEjected }]) => isEjected).map(([name]) => name)
   if (ejecting.length > 0)
-    return report({ code: 'rollout-ejected', balancers: ejecting }, { state: 'failed', traffic })
+    return report({ code: 'rollout-ejected', balancers: ejecting }, { state: 'failed' })
   const missing = balancers.filter(name => {
     const answer = answers.get(name)
     return answer === undefined || (answer.hasPool && !answer.isInTraffic && !answer.isDrained)
@@ -108,26 +105,12 @@ async function inTraffic(
   )
   const hasFixedPort = spec.hasAutoPort !== true
   const failed = newFailures.reduce((sum, count) => sum + count, 0) || undefined
-  return report(
-    {
-      code: 'rollout-done',
-      pool,
-      failed,
-      unfinished: course?.unfinished || undefined,
-      hasFixedPort,
-      also,
-    },
-    { traffic },
-  )
-}
-
-function sumOf(answers: readonly TrafficReport[]): TrafficReport {
-  const sum = (count: keyof TrafficReport) =>
-    answers.reduce((total, answer) => total + answer[count], 0)
-  return {
-    requests: sum('requests'),
-    errors5xx: sum('errors5xx'),
-    otherRequests: sum('otherRequests'),
-    otherErrors5xx: sum('otherErrors5xx'),
-  }
+  return report({
+    code: 'rollout-done',
+    pool,
+    failed,
+    unfinished: course?.unfinished || undefined,
+    hasFixedPort,
+    also,
+  })
 }

@@ -9,6 +9,7 @@ import {
   shell,
 } from '../../base/tools/index.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../balancer/drain/sentences.ts'
+import { deployAgain } from '../applications/sentences.ts'
 import type { CheckLimit, ReadyAdvice } from '../../host/supervisor/index.ts'
 import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sentences.ts'
 
@@ -38,14 +39,12 @@ export type Rollout =
    */
   | { readonly code: 'rollout-no-replica' | 'rollout-placing' }
   /** The new settings are in force, but the host has missed a deploy. */
-  | { readonly code: 'rollout-outdated'; readonly service: string }
+  | { readonly code: 'rollout-outdated'; readonly application: string }
   /** This host gets the image for the replicas that it may start later. */
   | { readonly code: 'rollout-pulling' }
   | { readonly code: 'rollout-pull-failed'; readonly problem: string }
   /** These balancers have ejected an instance, because it hangs or answers with errors. */
   | { readonly code: 'rollout-ejected'; readonly balancers: readonly string[] }
-  /** The first new replica of a deploy was stopped before it was proved. */
-  | { readonly code: 'rollout-canary-gone'; readonly problem: string | undefined }
   /** The new instance is ready, but gets no requests, because an operator has drained the server. */
   | { readonly code: 'rollout-drained'; readonly member: string }
   /** The new instance is ready. `pool` is undefined if no balancer sends requests to the service. */
@@ -75,8 +74,8 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
   'rollout-no-replica':
     'no replica runs on this host now, which is no fault; the next one here starts with the new version',
   'rollout-placing': 'waiting until the hosts have started the missing replicas',
-  'rollout-outdated': ({ service }) =>
-    say`in force, but this host has missed a deploy. When it has the new version, run: ${shell`muster restart ${service}`}`,
+  'rollout-outdated': ({ application }) =>
+    say`this host has missed a deploy. ${deployAgain(application)}`,
   'rollout-pulling': 'getting the image',
   'rollout-pull-failed': ({ problem }) => say`this host cannot get the image: ${problem}`,
   'rollout-draining': ({ atMostMs, open }) =>
@@ -90,8 +89,6 @@ export const ROLLOUT_SENTENCES: Sentences<Exclude<Rollout, DrainAlert>> = {
     say`ready${ifKnown`, and gets requests of pool ${pool}`}${ifKnown`; the old instance was stopped with ${count(unfinished, 'open request')} (stop.drain)`}${ifKnown`; ${count(failed, 'request')} of the pool failed meanwhile, see: muster logs access`}${failed && hasFixedPort ? '. If the only server starts slowly, set port: auto' : ''}`,
   'rollout-ejected': ({ balancers }) =>
     say`an instance hangs or answers with errors, while other servers answer well. It is ejected on ${balancers}`,
-  'rollout-canary-gone': ({ problem }) =>
-    say`the first new replica was stopped before it was proved${ifKnown`: ${problem}`}`,
   'rollout-drained': ({ member }) =>
     say`ready, but gets no requests, because it is drained; to undo: ${shell`muster drain --undo ${member}`}`,
   'rollout-no-pool': ({ pool }) =>

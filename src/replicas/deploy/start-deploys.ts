@@ -2,20 +2,18 @@ import type { Handlers } from '../../cluster/api/index.ts'
 import { type Clock, type Log, quoteAgent, type Scope, StateFile } from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Applications } from '../applications/index.ts'
-import type { CompleteDeploys } from '../scheduler/index.ts'
 import type { DeployHosts } from './hosts.ts'
 import { DeployJobs } from './jobs.ts'
 import { SavedDeploys } from './record.ts'
-import { Releases, type ReleasesDeps } from './releases.ts'
+import { PreDeploys, type PreDeploysDeps } from './pre-deploys.ts'
 import { ReportedDeploys } from './reported-deploys.ts'
 
-interface DeploysDeps extends ReleasesDeps {
+interface DeploysDeps extends PreDeploysDeps {
   readonly clock: Clock
   readonly log: Log
   readonly eventLog: Pick<EventLog, 'append'>
   readonly hosts: DeployHosts
   readonly applications: Pick<Applications, 'offerOf'>
-  readonly completeDeploys: Pick<CompleteDeploys, 'numberOf' | 'set'>
   /** The file that keeps how far the last deploys have come. */
   readonly path: string
 }
@@ -28,18 +26,17 @@ interface Deploys {
 }
 
 /**
- * Sets up this agent to run deploys and releases, and to receive the progress of other hosts' deploys.
+ * Sets up this agent to run deploys and their migrations, and to receive the progress of other hosts' deploys.
  */
 export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Deploys> {
   const reported = scope.use(new ReportedDeploys(deps))
-  const releases = new Releases(deps)
+  const preDeploys = new PreDeploys(deps)
   const jobs = new DeployJobs({ ...deps, reported, file: new StateFile(deps.path, SavedDeploys) })
   await jobs.load()
   scope.defer(() => jobs.stop())
   const handlers: Partial<Handlers> = {
-    'POST /v1/deploy': request => jobs.beginRestart(request),
     'POST /v1/application-deploy': ({ body }) =>
-      jobs.beginRelease(body, deps.applications.offerOf(body.application, body.number)),
+      jobs.begin(body, deps.applications.offerOf(body.application, body.number)),
     'GET /v1/deploy': request => jobs.report(request),
     'POST /v1/deploy-interrupt': ({ id }) => {
       jobs.interrupt(id)
@@ -55,11 +52,10 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
       reported.stop(service, user)
       return { stop: 'begun' }
     },
-    'POST /v1/release': request => releases.begin(request, 'in-force'),
-    'POST /v1/planned-release': request => releases.begin(request, 'files'),
-    'GET /v1/release': ({ id, after = 0 }) => releases.report(id, after),
-    'DELETE /v1/release': ({ id }) => {
-      releases.stop(id)
+    'POST /v1/pre-deploy': request => preDeploys.begin(request),
+    'GET /v1/pre-deploy': ({ id, after = 0 }) => preDeploys.report(id, after),
+    'DELETE /v1/pre-deploy': ({ id }) => {
+      preDeploys.stop(id)
       return { stop: 'begun' }
     },
   }

@@ -2,7 +2,6 @@
  * placement: decides which replicas this host starts or stops, so that the ring has the wanted number.
  * There is no leader: each host decides only for itself. Pure; the simulator runs the same code.
  */
-export { spreadOf } from './line.ts'
 export { desiredReplicas } from './desired.ts'
 export { Placement } from './placement.ts'
 export { readSavedPlacement, type SavedPlacement } from './saved.ts'

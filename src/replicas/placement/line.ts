@@ -136,22 +136,6 @@ export function receiverOfMove(
   return [...dealStarts(service, takers, 1).keys()][0]
 }
 
-/**
- * Checks how evenly a service's replicas are spread over the given members. Returns the host that should
- * take over a replica, if any, and whether replicas are starting or stopping now.
- */
-export function spreadOf(
-  service: string,
-  members: readonly Pick<Peer, 'name' | 'locals'>[],
-): { readonly receiver: string | undefined; readonly isChanging: boolean } {
-  const hosts = members.flatMap(member => hostOf(service, member) ?? [])
-  const desired = Math.max(0, ...hosts.map(({ local }) => local.desired))
-  return {
-    receiver: receiverOfMove(service, hosts, desired),
-    isChanging: total(hosts, 'starting') > 0 || total(hosts, 'serving') > desired,
-  }
-}
-
 interface Place {
   /**
    * The sort key: the host with the lowest key is next. `level` grows by 1 for each start or drain that

@@ -80,15 +80,6 @@ export class Placement {
   }
 
   /**
-   * Allows the next decision to move a replica to this host, if this host has too few. That decision
-   * ignores the usual wait and all vetoes. A deploy uses this, because it replaces the other host's
-   * replica anyway.
-   */
-  allowMove(service: string): void {
-    this.#services.get(service)?.allowMove()
-  }
-
-  /**
    * Call it after this agent was suspended or cut off from the ring. Drops the state that may be stale.
    */
   wasAway(nowMs: number): void {

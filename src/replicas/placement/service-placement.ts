@@ -53,7 +53,6 @@ export class ServicePlacement {
   #seen = new Map<string, { local: LocalReplicas; sinceMs: number }>()
   #newsAtMs = 0
   #isMoving = false
-  #isMoveAllowed = false
   #memoryShortage: { atMs: number; replicas: number } | undefined
 
   constructor(saved: SavedServicePlacement | undefined) {
@@ -63,11 +62,6 @@ export class ServicePlacement {
 
   get desired(): number {
     return this.#desired ?? 0
-  }
-
-  /** See `Placement.allowMove`. */
-  allowMove(): void {
-    this.#isMoveAllowed = true
   }
 
   /** Recomputes `desired`, the number of replicas that the ring should run. */
@@ -95,8 +89,6 @@ export class ServicePlacement {
     const local = this.#localReplicasOf(own, replicas, situation, startsMax)
     const view = this.#viewOf(own, local, situation)
     const { pass } = view
-    const isMoveAllowed = this.#isMoveAllowed
-    this.#isMoveAllowed = false
     // The local replicas are announced as they will be after the effects. Else a drained replica would lose its mark too early.
     const next = { ...local }
     const start = (count: number, cause: ReplicaCause) => {
@@ -128,7 +120,7 @@ export class ServicePlacement {
     stop('serving', this.#surplus.drainsDue(view), drainCauseOf(view))
 
     const receiver = receiverOfMove(own.name, view.hosts, view.desired)
-    if (receiver === view.self.name && (isMoveAllowed || this.#mayMove(view, situation.world))) {
+    if (receiver === view.self.name && this.#mayMove(view, situation.world)) {
       this.#isMoving = true
       start(1, { code: 'rebalance' })
     }

@@ -30,7 +30,7 @@ export interface OwnService
   /** The number of the deploy whose version the host has, as in `LocalReplicas`. Default 0. */
   readonly took?: number
   /**
-   * True while a deploy's new version is not proved. It stays true after a failed deploy. Replicas must
+   * True while this host has an open trial of a new release. Replicas must
    * not move then, because a move could replace a good version by an unproved version.
    */
   readonly isDeploying?: boolean

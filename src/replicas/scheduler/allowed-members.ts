@@ -11,7 +11,7 @@ type Ring = Pick<GossipBackend, 'members' | 'local' | 'onChange'>
 const NetworkList = z.string().refine(text => networks.safeParse(split(text)).success)
 
 /**
- * The members of the ring, as they count for replicas and deploys (docs/decisions/0053). A member that a
+ * The members of the ring, as they count for replicas and restarts (docs/decisions/0053). A member that a
  * pool does not allow lacks its tags for that pool. Each balancer writes its `allow_servers` into the
  * shared state, in the row `POOL/BALANCER`.
  */
@@ -27,9 +27,8 @@ export class AllowedMembers implements Ring {
   /**
    * Returns all members. A refused member can name another pool in its `scale.*` tag, or none. So the
    * pool of the service must allow it, too. This host's own tag names that pool, or else an allowed member.
-   * @param pools a member that one of these pools refuses lacks the tags of all its services
    */
-  members(pools: readonly string[] = []): SerfMember[] {
+  members(): SerfMember[] {
     const members = this.#serf.members()
     const limits = this.#limits()
     if (limits.size === 0) return members
@@ -42,8 +41,7 @@ export class AllowedMembers implements Ring {
       own.has(service) ? own.get(service)?.pool : limits.has(claimed) ? claimed : announced.get(service)
     return members.map(member => {
       const refuses = (pool = '') => limits.get(pool)?.(member.ip) === false
-      const isRefused = (pool = '', service = '') =>
-        [pool, poolOf(service, pool), ...pools].some(refuses)
+      const isRefused = (pool = '', service = '') => [pool, poolOf(service, pool)].some(refuses)
       return { ...member, tags: withoutServices(member.tags, isRefused) }
     })
   }

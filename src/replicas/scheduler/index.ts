@@ -5,7 +5,6 @@
  */
 export { AllowedMembers } from './allowed-members.ts'
 export { announceLosses, answerHosts } from './balancer-news.ts'
-export { CompleteDeploys, nextDeployNumber } from './deploy-numbers.ts'
 export { replaceOutliers } from './outliers.ts'
 export type { HostMemory, Problem } from './capacity.ts'
 export { announceFirstReplicas, Scheduler } from './scheduler.ts'

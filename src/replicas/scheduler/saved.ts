@@ -4,14 +4,6 @@ const amount = z.number().min(0)
 
 const SavedService = z.object({
   name: z.string(),
-  /**
-   * Two deploy numbers:
-   * - `took`: the deploy whose version this host has.
-   * - `complete`: the last complete deploy.
-   */
-  took: amount,
-  complete: amount,
-  isDeploying: z.boolean().optional(),
   /** The memory of one replica. */
   bytes: amount.optional(),
 })

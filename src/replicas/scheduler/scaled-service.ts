@@ -1,7 +1,6 @@
 import { type Clock, HOST_REPLICAS_MAX, type Log, sumOf } from '../../base/tools/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
-import type { SharedState } from '../../cluster/state/index.ts'
 import type { Drains } from '../../balancer/drain/index.ts'
 import type { BalancerAnnouncement, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Applications } from '../applications/index.ts'
@@ -13,7 +12,6 @@ import {
   type ServiceStatus,
   type Supervisor,
 } from '../../host/supervisor/index.ts'
-import { type CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
 import { ReplicaStates } from './replica-states.ts'
 import { type HostMemory, ImagePuller, replicaBytesOf, capacityFor } from './capacity.ts'
 import type { SavedService } from './saved.ts'
@@ -28,9 +26,7 @@ interface ServiceDeps {
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags
-  readonly state: Pick<SharedState, 'isBehind'>
   readonly drains: Drains
-  readonly completeDeploys: CompleteDeploys
   readonly applications: Pick<Applications, 'versionOf'>
   readonly onChange: () => void
 }
@@ -65,7 +61,6 @@ export class ScaledService {
    * set only while this host has no measured replica of its own.
    */
   #heardBytes: number | undefined
-  readonly version: OwnVersion
   readonly #deps: ServiceDeps
   readonly #states: ReplicaStates
   #image: ImagePuller
@@ -76,7 +71,6 @@ export class ScaledService {
   constructor(template: Template, saved: SavedService | undefined, deps: ServiceDeps) {
     this.template = template
     this.#measuredBytes = saved?.bytes
-    this.version = new OwnVersion(saved, deps.clock.wallMs())
     this.#deps = deps
     this.#states = new ReplicaStates(deps)
     this.#image = new ImagePuller(template, deps)
@@ -140,10 +134,8 @@ export class ScaledService {
   }
 
   observe({ peers, balancers, freeBytes, totalBytes, isLeaving, override }: SharedFacts): OwnService {
-    const { clock, serf, tags, state, drains, completeDeploys, applications } = this.#deps
+    const { serf, tags, drains, applications } = this.#deps
     const { name, pool, scale, application } = this.template
-    const knowsRing = peers.some(({ locals }) => locals.has(name)) && !state.isBehind()
-    this.version.follow(completeDeploys.numberOf(name), knowsRing, clock.wallMs())
     const instances = this.instances()
     const serving = aliveHosts(peers, name).filter(local => local.serving > 0)
     const isMeasuring = instances.length > 0 && this.#measuredBytes !== undefined
@@ -176,13 +168,13 @@ export class ScaledService {
       ...capacity,
       isDrained: isLeaving || this.isRemoved || this.#isDrained(peers),
       ...(application === undefined
-        ? this.version.forPlacement()
+        ? { deploy: 0, isOutdated: false }
         : applications.versionOf(application)),
     }
   }
 
   saved(): SavedService {
-    return { name: this.name, ...this.version.saved(), bytes: this.#measuredBytes }
+    return { name: this.name, bytes: this.#measuredBytes }
   }
 
   stop(): void {

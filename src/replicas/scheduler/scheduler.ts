@@ -31,11 +31,10 @@ import {
   type World,
 } from '../placement/index.ts'
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
-import { deployTags, isPoolName } from '../../cluster/tags/tags.ts'
+import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
 import type { Applications } from '../applications/index.ts'
-import { CompleteDeploys, OwnVersion } from './deploy-numbers.ts'
 import { InTraffic } from './in-traffic.ts'
 import type { HostMemory, Problem } from './capacity.ts'
 import { SavedReplicas } from './saved.ts'
@@ -97,19 +96,15 @@ export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): v
 }
 
 /**
- * Runs this host's replicas. Each event leads to one pass: observe, decide, carry out. Without `scale`,
- * it only keeps the versions of the services.
+ * Runs this host's replicas. Each event leads to one pass: observe, decide, carry out.
  */
 export class Scheduler {
   readonly #deps: SchedulerDeps
   readonly #file: StateFile<SavedReplicas>
   readonly #placement: Placement
   readonly #drains: Drains
-  readonly #completeDeploys: CompleteDeploys
   readonly #inTraffic: InTraffic
   readonly #services = new Map<string, ScaledService>()
-  /** The versions of the services that have a pool, but no `scale`. */
-  #versions = new Map<string, OwnVersion>()
   /**
    * The services that have reached their desired replicas at least once. A service that was removed from
    * the configuration keeps running until all remaining services are in this set.
@@ -144,7 +139,6 @@ export class Scheduler {
       saved && readSavedPlacement(saved.placement, Math.max(0, clock.wallMs() - saved.atMs))
     this.#placement = new Placement(placement, clock.nowMs())
     this.#drains = new Drains(deps)
-    this.#completeDeploys = new CompleteDeploys(deps)
     this.#inTraffic = new InTraffic(deps)
     this.#timer = new TickTimer(clock, () => this.#pass())
     this.#passes = new Listeners('scheduler', log)
@@ -170,7 +164,6 @@ export class Scheduler {
     scope.defer(overrides.onChange(wake))
     scope.defer(deps.applications.onChange(wake))
     scope.defer(scheduler.#drains.onChange(wake))
-    scope.defer(scheduler.#completeDeploys.onChange(wake))
     scope.defer(
       peers.answer(LOCAL_REPLICAS_CALL, service => scheduler.#answer(service)?.then(localReplicasText)),
     )
@@ -195,57 +188,6 @@ export class Scheduler {
       const detail = hasDetail ? this.#services.get(service)?.detail : undefined
       return unschedulable === undefined ? [] : { service, unschedulable, detail }
     })
-  }
-
-  /** Returns the services without `scale` whose last deploy this host has missed. */
-  outdated(): string[] {
-    return [...this.#versions].flatMap(([name, own]) => (own.forPlacement().isOutdated ? name : []))
-  }
-
-  /** Notes that this host has got the version of a deploy. */
-  tookDeploy(service: string, deploy: number): void {
-    this.#versionOf(service)?.take(deploy, this.#deps.clock.wallMs())
-    this.wake()
-  }
-
-  /**
-   * Returns the deploy number to pass to `tookDeploy` when only this host restarts. The number is high
-   * enough that the host is not outdated.
-   */
-  presentDeploy(service: string): number {
-    return this.#versionOf(service)?.present(this.#deps.clock.wallMs()) ?? 0
-  }
-
-  /**
-   * Announces whether a deploy of the service runs. While any host announces a deploy, replicas do not
-   * move automatically. The announcement also ends when a deploy completes.
-   */
-  setDeploying(service: string, isDeploying: boolean): void {
-    const version = this.#services.get(service)?.version
-    if (version !== undefined) version.isDeploying = isDeploying
-    this.wake()
-  }
-
-  /**
-   * Moves a replica to this host, if another host has at least two more replicas. This host starts the
-   * replica, and the other host then drains one. If this agent has just started, first waits until it
-   * has settled.
-   * @returns the name of the new replica, if one was started
-   */
-  async takeReplica(service: string, signal?: AbortSignal): Promise<string | undefined> {
-    const isSettled = () => this.#isStopped || this.#locals.get(service)?.isSettling !== true
-    if (!isSettled()) {
-      const { promise, resolve } = deferred()
-      const stopChecking = this.#passes.add(() => isSettled() && resolve())
-      await promise
-      stopChecking()
-    }
-    if (signal?.aborted === true) return undefined
-    const names = () => this.#deps.supervisor.replicasOf(service).map(({ name }) => name)
-    const before = names()
-    this.#placement.allowMove(service)
-    this.#pass()
-    return names().find(name => !before.includes(name))
   }
 
   localReplicasOf(service: string): LocalReplicas | undefined {
@@ -301,7 +243,6 @@ export class Scheduler {
     if (this.#isStopped) return
     const hadServices = this.#services.size > 0
     this.#followConfiguration()
-    this.#followVersions()
     if (this.#services.size === 0 && !hadServices) return this.#deps.supervisor.allowRemoving()
     this.#peers = this.#observePeers()
     let decision = this.#placement.decide(this.#observe(), clock.nowMs())
@@ -335,7 +276,6 @@ export class Scheduler {
         new ScaledService(template, saved, {
           ...this.#deps,
           drains: this.#drains,
-          completeDeploys: this.#completeDeploys,
           onChange: () => this.wake(),
         })
       service.configure(template)
@@ -348,34 +288,6 @@ export class Scheduler {
       service.stop()
       this.#services.delete(name)
     }
-  }
-
-  #versionOf(service: string): OwnVersion | undefined {
-    return this.#services.get(service)?.version ?? this.#versions.get(service)
-  }
-
-  /**
-   * A new service has its number before this host joins. A stock Serf agent gives its handlers only the
-   * last event of a member in 3 s, so a new tag just after the join would hide `member-join`.
-   */
-  #followVersions(): void {
-    const { supervisor, serf, state, tags, clock } = this.#deps
-    const knowsRing = () =>
-      serf.members().filter(({ status }) => status === 'alive').length > 1 && !state.isBehind()
-    const before = this.#versions
-    this.#versions = new Map()
-    const numbers = {}
-    for (const { name, pool, scale, application, replicaOf } of supervisor.wanted('configuration')) {
-      if (pool === undefined || (scale ?? application ?? replicaOf) !== undefined) continue
-      const saved = this.#saved?.services.find(service => service.name === name)
-      const version = before.get(name) ?? new OwnVersion(saved, clock.wallMs())
-      version.follow(this.#completeDeploys.numberOf(name), knowsRing(), clock.wallMs())
-      this.#versions.set(name, version)
-      Object.assign(numbers, deployTags(`${name}@${pool}`, version.saved().took))
-    }
-    if (before.size + this.#versions.size === 0) return
-    tags.setSpareTags(numbers)
-    this.#save()
   }
 
   /**
@@ -559,10 +471,9 @@ export class Scheduler {
 
   #save(): void {
     const { clock, log, path } = this.#deps
-    const unscaled = [...this.#versions].map(([name, version]) => ({ name, ...version.saved() }))
     const facts = {
       hasKnownPeers: this.#hasKnownPeers,
-      services: [...[...this.#services.values()].map(service => service.saved()), ...unscaled],
+      services: [...this.#services.values()].map(service => service.saved()),
     }
     // The durations in placement's part change all the time. Its other values do not.
     const json = JSON.stringify([facts, this.#placement.saved(0)])

@@ -65,7 +65,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
     cause: fault('crash'),
     summary: /web-2 keeps crashing\./,
     detail: /ECONNREFUSED 10\.0\.0\.31:5432.*web-1 and web-3 carry/,
-    next: /muster logs web --everywhere$/,
+    next: /muster logs web --all-hosts$/,
   },
   'out of memory': {
     cause: fault('out-of-memory'),

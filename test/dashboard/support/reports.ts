@@ -106,7 +106,7 @@ const crashing: HealthReport = {
     sinceMs: NOW_MS - 154_000,
     server: 'web/web-2:3000',
   },
-  next: { advice: 'Read its log.', command: 'muster logs app --everywhere' },
+  next: { advice: 'Read its log.', command: 'muster logs app --all-hosts' },
   pools: [pool('web', 3, { 2: crashed }), pool('api', 3, { 2: drained })],
   jobs: [
     {

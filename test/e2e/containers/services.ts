@@ -8,6 +8,7 @@ import { IMAGE } from '../../../lab/harness/docker-engine.ts'
 import type { Load } from '../../../lab/load/index.ts'
 import { Loopback } from '../../../lab/harness/namespaces.ts'
 import { WEBAPP } from '../../../lab/harness/programs.ts'
+import { migrationText, runDeploy } from '../../../lab/harness/releases.ts'
 import {
   loadOn,
   LONG_TIMEOUT_CHECK,
@@ -216,7 +217,7 @@ test('the migration of a container service runs in a container of its own, besid
     image: IMAGE,
     command: 'sleep 600',
     ports: [`${tier.ip(2)}:3000:3000`],
-    release: ['sh', '-c', 'echo migrating; exit $STATUS'],
+    pre_deploy: ['sh', '-c', 'echo migrating; exit $STATUS'],
   }
   const agent = tier.muster('web-2', 2, { docker: { socket: docker.socket } })
   const deploy = (env: object) => runDeploy([agent], () => ({ shop_web: { ...web, env } }))
@@ -229,7 +230,7 @@ test('the migration of a container service runs in a container of its own, besid
   await tier.signal('web-2', 'TERM')
   await agent.process.exited
   await eventually(
-    () => docker.docker('ps -aq --filter name=web.release').trim(),
+    () => docker.docker('ps -aq --filter name=web.predeploy').trim(),
     ids => ids === '',
   )
 })

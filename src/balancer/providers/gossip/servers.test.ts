@@ -33,18 +33,6 @@ test('the servers of a host that has missed a deploy are outdated before the hos
   expect(outdatedOf(950, 't4000000000', 't950')).toEqual([]) // a tag makes no other host outdated
 })
 
-test('a deploy of a service without scale makes only the hosts with an older number of that service outdated', () => {
-  const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
-  const members = Object.entries({
-    old: { 'deploy.blue@web': '7' },
-    current: { 'deploy.blue@web': '8' },
-    otherService: { 'deploy.green@web': '7' },
-    withoutNumber: {},
-  }).map(([name, tags], n) => ({ name, ip: `10.0.0.${n + 1}`, tags: { ...tags, 'pool.web': '80' } }))
-  const servers = view.serversOf(members as unknown as SerfMember[], name => (name === 'blue' ? 8 : 0))
-  expect(servers.filter(({ isOutdated }) => isOutdated).map(({ host }) => host)).toEqual(['old'])
-})
-
 test('invented members at one address get a limited number of servers, and take none from a later host', () => {
   const view = new ServerView({ plain_pool: 'web', pools: {} }, '10.0.0.9', silentLog)
   const memberAt = (ip: string, name: string, ports: string) =>

@@ -12,7 +12,7 @@ import {
   mayHaveServers,
   poolsIn,
   usesPortOfPool,
-  versionsIn,
+  localReplicasIn,
 } from '../../../cluster/tags/index.ts'
 
 const WITHDRAWN_PER_MEMBER_MAX = 64
@@ -106,7 +106,7 @@ export class ServerView {
    */
   #findOutdated(members: readonly SerfMember[], completeDeployOf: (service: string) => number): void {
     const all = members.flatMap(({ name, tags }) =>
-      [...versionsIn(tags)].map(([service, local]) => ({
+      [...localReplicasIn(tags)].map(([service, local]) => ({
         service,
         local,
         key: `${name} ${local.pool}`,

@@ -61,7 +61,7 @@ export const TrialReport = z.object({
         name,
         pool: name.optional(),
         stage: stage.describe('The stage in which it switches.'),
-        hasRelease: boolean.describe('It has a command `release`.'),
+        hasPreDeploy: boolean.describe('It has a command `pre_deploy`.'),
         isNew: boolean,
         isChanged: boolean.describe('It is new, or differs from the complete release of this host.'),
       }),

@@ -2,14 +2,6 @@ import * as z from 'zod'
 import { boolean, type Infer, integer, isoTime, text, texts, Why } from './common.ts'
 import { DEPLOY_ENDS } from './constants.ts'
 
-export const TrafficReport = z.object({
-  requests: integer,
-  errors5xx: integer,
-  otherRequests: integer.describe('Requests of all other servers of the pool.'),
-  otherErrors5xx: integer,
-})
-export type TrafficReport = Infer<typeof TrafficReport>
-
 export const RolloutReport = z
   .object({
     service: text,
@@ -19,17 +11,13 @@ export const RolloutReport = z
     sentence: text.describe('Says what is still missing, or why it failed.'),
     why: Why.describe('`sentence` as a code.'),
     output: texts.describe('The last lines of output of an instance that failed.'),
-    instance: text.optional().describe('Identifies one new instance, as soon as that runs.'),
-    traffic: TrafficReport.optional().describe(
-      "Requests of one new instance since HAProxy's last reload, on all balancers. Only if it is in traffic, or ejected.",
-    ),
   })
   .describe(
     'How far the replacement of a service is, after a restart or a change of its configuration.',
   )
 export type RolloutReport = Infer<typeof RolloutReport>
 
-export const ReleaseReport = z
+export const PreDeployReport = z
   .object({
     state: z.enum(['running', 'done', 'failed']),
     sentence: text.optional().describe('How the command has ended.'),
@@ -38,21 +26,22 @@ export const ReleaseReport = z
     ),
     count: integer.describe('The number of all its lines so far: `after` for the next request.'),
   })
-  .describe("A run of a service's command `release`, for example a migration before a deploy.")
-export type ReleaseReport = Infer<typeof ReleaseReport>
+  .describe("A run of a service's command `pre_deploy`, for example a migration.")
+export type PreDeployReport = Infer<typeof PreDeployReport>
 
 export const RestartBegun = z.object({
   restart: z.literal('begun'),
   stopsFirst: boolean
     .optional()
     .describe('The service has `scale`, but its replica must stop before the new one can start.'),
-  hasRest: boolean.optional().describe('Only the canary is replaced. The part `rest` must follow.'),
 })
 export type RestartBegun = Infer<typeof RestartBegun>
 
-export const StepNoted = z.object({ step: z.literal('noted') })
+export const RefusedMembers = z.object({
+  members: texts.describe('The names of the members whose address the pool does not allow.'),
+})
 
-export const ReleaseBegun = z.object({ id: text })
+export const PreDeployBegun = z.object({ id: text })
 
 export const StopBegun = z.object({ stop: z.literal('begun') })
 
@@ -66,38 +55,34 @@ export const RolloutOutcome = RolloutReport.extend({
 export type RolloutOutcome = Infer<typeof RolloutOutcome>
 
 export const HostOutcome = RolloutOutcome.extend({ node: text }).describe(
-  'A host whose restart a deploy has begun.',
+  'A host whose switch a deploy has begun.',
 )
 export type HostOutcome = Infer<typeof HostOutcome>
 
 export const MissedHost = z
   .object({
     node: text,
-    problem: text.optional().describe('Why it has missed the deploy of an application.'),
-    isOutdated: boolean.optional().describe('True: the ring keeps its old version out.'),
+    problem: text.describe('Why it has missed the deploy.'),
   })
   .describe('A host that was dead during a deploy.')
 export type MissedHost = Infer<typeof MissedHost>
 
-const releaseEvents = [
-  z.object({ code: z.literal('release-begun') }),
-  z.object({ code: z.literal('release-output'), missing: integer, lines: texts }),
-  z.object({ code: z.literal('release-stopping') }),
+const preDeployEvents = [
+  z.object({ code: z.literal('pre-deploy-begun') }),
+  z.object({ code: z.literal('pre-deploy-output'), missing: integer, lines: texts }),
+  z.object({ code: z.literal('pre-deploy-stopping') }),
   z.object({
-    code: z.literal('release-ended'),
+    code: z.literal('pre-deploy-ended'),
     state: z.enum(['done', 'failed', 'unknown']),
     sentence: text,
   }),
 ] as const
-export type ReleaseEvent = Infer<(typeof releaseEvents)[number]>
+export type PreDeployEvent = Infer<(typeof preDeployEvents)[number]>
 
 export const DeployEvent = z
   .discriminatedUnion('code', [
-    z.object({ code: z.literal('planned'), hosts: texts }),
-    ...releaseEvents,
-    z.object({ code: z.literal('hosts-begun'), hosts: texts }),
+    ...preDeployEvents,
     z.object({ code: z.literal('host-progress'), node: text, sentence: text }),
-    z.object({ code: z.literal('host-stops-first'), node: text }),
     z.object({ code: z.literal('host-lost'), node: text }),
     z.object({ code: z.literal('host-watched'), node: text, forMs: integer }),
     z.object({ code: z.literal('host-ended'), host: HostOutcome }),
@@ -109,7 +94,7 @@ export const DeployEvent = z
 export type DeployEvent = Infer<typeof DeployEvent>
 
 export const DeployBegun = z.object({
-  id: text.describe('Not the `id` of the request if a deploy of the service runs already.'),
+  id: text.describe('Not the `id` of the request if a deploy of the application runs already.'),
   node: text.describe('The host whose agent runs the deploy.'),
 })
 export type DeployBegun = Infer<typeof DeployBegun>
@@ -117,15 +102,11 @@ export type DeployBegun = Infer<typeof DeployBegun>
 export const DeployReport = z
   .object({
     id: text,
-    service: text,
+    service: text.describe('The name of the application.'),
     user: text,
     since: isoTime,
-    pools: texts,
-    isApplication: boolean.optional().describe('`service` names an application of `muster deploy`.'),
-    isScaled: boolean.optional().describe('The service has `scale` on a host.'),
-    hasRelease: boolean.describe('The service has a command `release`.'),
-    releaseHost: text.optional().describe('Runs that command. Absent: it is left out.'),
-    release: z
+    preDeployHost: text.optional().describe('Runs the last command `pre_deploy` that has begun.'),
+    preDeploy: z
       .enum(['done', 'failed', 'unknown'])
       .optional()
       .describe('The result of that command, as soon as it has begun.'),
@@ -134,9 +115,9 @@ export const DeployReport = z
     missed: z.array(MissedHost).describe('Empty until the end.'),
     stoppedBy: text.optional(),
     error: z
-      .object({ message: text, isRefused: boolean })
+      .object({ message: text })
       .optional()
-      .describe('Why the deploy could not go on, for example because the release did not begin.'),
+      .describe('Why the deploy could not go on, for example because the migration has failed.'),
     end: z
       .enum(DEPLOY_ENDS)
       .optional()

@@ -37,9 +37,6 @@ export const PlanReport = z
     settings: z.array(SettingReport),
     services: texts.describe('Changes to the services of this host, one sentence for each.'),
     newInstances: texts.optional().describe('The names of the services that get a new instance.'),
-    releases: texts
-      .optional()
-      .describe('The services in `newInstances` that have a command `release`.'),
     restart: texts.describe('Changed settings that need a restart of the agent.'),
     generation: integer
       .optional()

@@ -157,7 +157,7 @@ export type ReportRoute = Infer<typeof ReportRoute>
 
 export const ReportAction = z.object({
   label: text.describe('The text of the button.'),
-  command: text.describe('The same action on the command line.'),
+  command: text.optional().describe('The same action on the command line, if there is one.'),
   method: z.enum(['POST', 'DELETE']),
   path: text.describe('With its parameters, such as `/v1/drain?server=api-2`.'),
 })

@@ -18,7 +18,6 @@ export const ServiceReport = z.object({
   pool: text.optional(),
   port: integer.optional(),
   hasAutoPort: boolean.optional().describe('True if each instance gets a port of its own.'),
-  hasRelease: boolean.optional().describe('True if the service has a command `release`.'),
 })
 export type ServiceReport = Infer<typeof ServiceReport>
 
@@ -106,7 +105,7 @@ export const AgentStatus = z.object({
     .describe("Number of members of the ring in each of Serf's states."),
   services: z.array(ServiceReport),
   templates: z
-    .array(ServiceReport.pick({ name: true, pool: true, hasRelease: true }))
+    .array(ServiceReport.pick({ name: true, pool: true }))
     .optional()
     .describe('The services of this host that have `scale`, also if it runs none of their replicas.'),
   applications: z

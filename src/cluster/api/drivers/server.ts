@@ -27,7 +27,7 @@ export interface ApiDeps {
 
 /**
  * The most open connections of one API server, so that hanging clients cannot use up the agent's file
- * descriptors. The limit is high because `muster logs -f --everywhere` needs one connection for each
+ * descriptors. The limit is high because `muster logs -f --all-hosts` needs one connection for each
  * host.
  */
 const CONNECTIONS_MAX = 512

@@ -47,7 +47,7 @@ const SUFFIX = '.log'
 
 /**
  * Returns the service or replica that a log or an instance's key belongs to. For example, `web.b` and
- * `web.release` belong to `web`, and `web.2.b` belongs to `web.2`.
+ * `web.predeploy` belong to `web`, and `web.2.b` belongs to `web.2`.
  */
 export function serviceOf(key: string): string {
   return key.replace(/\.[a-z]+$/, '')

@@ -3,7 +3,7 @@ import { HOST_REPLICAS_MAX, messageOf } from '../../../base/tools/index.ts'
 import { DockerClient } from '../../../base/docker/index.ts'
 import { StateDirError } from '../errors.ts'
 import type { Runtime, RuntimeDeps, RuntimeEvents } from '../runtime.ts'
-import { RELEASE_SUFFIX, replicaName, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
+import { PRE_DEPLOY_SUFFIX, replicaName, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import { ContainerRuntime } from './container/container-runtime.ts'
 import type { ServicePaths } from './process/launch.ts'
 import { pathsOf, ProcessRuntime } from './process/process-runtime.ts'
@@ -58,8 +58,8 @@ export class Runtimes {
 
   /** @throws StateDirError if the name of a service makes a path too long */
   assertPathsValid(services: readonly ServiceSpec[]): void {
-    for (const { name, release, scale } of services) {
-      this.pathsOf(release === undefined ? name : `${name}${RELEASE_SUFFIX}`)
+    for (const { name, pre_deploy, scale } of services) {
+      this.pathsOf(pre_deploy === undefined ? name : `${name}${PRE_DEPLOY_SUFFIX}`)
       if (scale !== undefined) this.pathsOf(`${replicaName(name, HOST_REPLICAS_MAX)}${SECOND_SUFFIX}`)
     }
   }

@@ -59,7 +59,6 @@ export class Service implements ManagedService {
   mustRestart = false
   replaceCause: ReplaceCause | undefined
   replaced: ReplaceCause | undefined
-  deferredSpec: ServiceSpec | undefined
   isSurplus = false
   successorProblem: string | undefined
   wasReady = false
@@ -152,7 +151,6 @@ export class Service implements ManagedService {
       successorProblem: this.successorProblem,
       lastLines: linesAround(this.#output.lines),
       failure,
-      hasRelease: this.#deps.wantedSpec()?.release !== undefined,
       checkLimit: this.#checkLimit,
     }
   }

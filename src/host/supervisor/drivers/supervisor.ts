@@ -21,8 +21,8 @@ import type { RuntimeDeps } from '../runtime.ts'
 import {
   type Owner,
   placeholderSpec,
-  RELEASE_SUFFIX,
-  releaseSpecOf,
+  PRE_DEPLOY_SUFFIX,
+  preDeploySpecOf,
   replicaNumber,
   SECOND_SUFFIX,
   type ServiceSpec,
@@ -40,7 +40,7 @@ import {
   serviceOf,
 } from '../../logs/index.ts'
 import { recordedOwners } from './process/process-runtime.ts'
-import { ReleaseRun } from './release-run.ts'
+import { PreDeployRun } from './pre-deploy-run.ts'
 import { makeDirectories, Runtimes, type SupervisorConfig } from './runtimes.ts'
 import { Service, type ServiceDeps } from './service.ts'
 
@@ -110,8 +110,8 @@ export class Supervisor implements AsyncDisposable {
   readonly #stoppedOwners = new Set<Owner>()
   /** The instances, by `Service.key`. */
   readonly #services = new Map<string, Service>()
-  /** The running `release` commands, by the name of their service. */
-  readonly #releases = new Map<string, ReleaseRun>()
+  /** The running `pre_deploy` commands, by the name of their service. */
+  readonly #preDeploys = new Map<string, PreDeployRun>()
   readonly #changes: Listeners<ServiceStatus>
   readonly #output: Listeners<{ readonly name: string; readonly owner: Owner; readonly line: string }>
   readonly #configurations: Listeners
@@ -195,7 +195,7 @@ export class Supervisor implements AsyncDisposable {
     const keys = isFirstCall
       ? recordedKeysOf(owner, configured, recordedOwners(this.#config.stateDir))
       : []
-    const recorded = keys.filter(key => !key.endsWith(RELEASE_SUFFIX))
+    const recorded = keys.filter(key => !key.endsWith(PRE_DEPLOY_SUFFIX))
     const running = this.#ownedBy(owner).flatMap(({ isSurplus, spec }) => (isSurplus ? [] : spec.name))
     this.#wanted.set(owner, configured, running, recorded.map(serviceOf))
     const wanted = this.#wanted.of(owner)
@@ -205,8 +205,8 @@ export class Supervisor implements AsyncDisposable {
         service.spec = { ...service.spec, stop, scale, register, allow_from }
     this.#stoppedOwners.delete(owner)
     this.#configurations.notify()
-    for (const name of keys.filter(key => key.endsWith(RELEASE_SUFFIX)).map(serviceOf))
-      this.#addRelease(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
+    for (const name of keys.filter(key => key.endsWith(PRE_DEPLOY_SUFFIX)).map(serviceOf))
+      this.#addPreDeploy(configured.find(spec => spec.name === name) ?? placeholderSpec(name), 'adopt')
     const missing = missingInstances(wanted, recorded, name => this.#named(name).length > 0)
     await this.#add(missing, owner, !isFirstCall)
   }
@@ -337,15 +337,6 @@ export class Supervisor implements AsyncDisposable {
     return (await probe({ path: '/', ...target, kind: 'http' }, options)).code !== undefined
   }
 
-  /**
-   * Lets an instance keep running with its old settings, until a restart or the next change. Call it
-   * right after calling `setServices`, before any `await`.
-   */
-  deferChange(name: string): void {
-    for (const service of this.#named(name))
-      service.deferredSpec = this.#wanted.find(service.owner, name)
-  }
-
   /** Takes a sample of an instance's memory, and replaces the instance if it is near its `mem_limit`. */
   reportMemory(instanceId: string, bytes: number): void {
     const service = this.#withInstance(instanceId)
@@ -360,13 +351,13 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /**
-   * Starts the command `release` of a service. Its output goes into the service's log.
+   * Starts the command `pre_deploy` of a service. Its output goes into the service's log.
    * @returns undefined if that command still runs, or if the supervisor is ending
    * @throws StateDirError
    */
-  runRelease(spec: ServiceSpec): ReleaseRun | undefined {
-    if (this.#isEnding('configuration') || this.#releases.has(spec.name)) return undefined
-    return this.#addRelease(spec, 'start')
+  runPreDeploy(spec: ServiceSpec): PreDeployRun | undefined {
+    if (this.#isEnding('configuration') || this.#preDeploys.has(spec.name)) return undefined
+    return this.#addPreDeploy(spec, 'start')
   }
 
   /**
@@ -399,9 +390,9 @@ export class Supervisor implements AsyncDisposable {
     for (const service of owned) service.hurry()
     await Promise.allSettled(owned.map(({ adopting }) => adopting))
     const stopping = owned.filter(({ status }) => !(keepAdopted && status.adopted))
-    const releases =
-      owners.includes('configuration') && !keepAdopted ? [...this.#releases.values()] : []
-    for (const run of releases) run.stop(undefined, timeoutMs)
+    const preDeploys =
+      owners.includes('configuration') && !keepAdopted ? [...this.#preDeploys.values()] : []
+    for (const run of preDeploys) run.stop(undefined, timeoutMs)
     await Promise.all(
       stopping.map(async service => {
         if (drainer !== undefined)
@@ -411,7 +402,7 @@ export class Supervisor implements AsyncDisposable {
     )
     await this.waitUntil(
       () =>
-        stopping.every(({ state }) => state !== 'stopping') && releases.every(run => !run.isRunning),
+        stopping.every(({ state }) => state !== 'stopping') && preDeploys.every(run => !run.isRunning),
     )
   }
 
@@ -560,20 +551,20 @@ export class Supervisor implements AsyncDisposable {
     })
   }
 
-  #addRelease(service: ServiceSpec, how: 'start' | 'adopt'): ReleaseRun {
-    const spec = releaseSpecOf(service)
+  #addPreDeploy(service: ServiceSpec, how: 'start' | 'adopt'): PreDeployRun {
+    const spec = preDeploySpecOf(service)
     const deps = {
       ...this.#deps,
       log: this.#deps.log.child({ service: spec.name }),
       owner: 'configuration',
     }
-    const run = new ReleaseRun(spec, how, {
+    const run = new PreDeployRun(spec, how, {
       ...deps,
       createRuntime: events => this.#runtimes.create(spec.name, spec, how === 'start', deps, events),
     })
-    this.#releases.set(service.name, run)
+    this.#preDeploys.set(service.name, run)
     void run.ended.then(() => {
-      this.#releases.delete(service.name)
+      this.#preDeploys.delete(service.name)
       this.#schedule()
     })
     return run
@@ -725,7 +716,7 @@ export class Supervisor implements AsyncDisposable {
   async #close(options: { readonly remove: boolean }): Promise<void> {
     this.#ended.abort()
     await Promise.all([...this.#services.values()].map(service => service.release(options)))
-    await Promise.all([...this.#releases.values()].map(run => run.detach()))
+    await Promise.all([...this.#preDeploys.values()].map(run => run.detach()))
     this.#services.clear()
     this.#isClosed = true
     this.#cleanup?.cancel()

@@ -7,9 +7,7 @@ import { isLive, mayAct } from '../state.ts'
 import { sentence } from '../words.ts'
 import { Command } from './text.tsx'
 
-interface Props extends Omit<ReportAction, 'path'> {
-  /** The path of the request. If it is a function, each click calls it to get a new path. */
-  readonly path: string | (() => string)
+interface Props extends ReportAction {
   /** The message after a success. Needed only if the page does not show the result. */
   readonly done?: string
   /** A confirmation text that says what will happen. If it is set, the action needs a second click. */
@@ -22,23 +20,23 @@ interface Props extends Omit<ReportAction, 'path'> {
 }
 
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
-export function Action({ label, command, method, path, done = '', question, takesReason }: Props) {
-  const state = useSignal<{ command?: string; text?: string; status?: number; isAsking?: boolean }>({})
-  const running = useSignal('') // the button can get another command before the answer comes
+export function Action({ label, command = '', method, path, done = '', question, takesReason }: Props) {
+  const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
+  const running = useSignal('') // the button can get another action before the answer comes
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null
-  const { text, status, isAsking } = state.value.command === command ? state.value : {}
+  const { text, status, isAsking } = state.value.path === path ? state.value : {}
   const isRefused = takesReason === true && status === 409
   const run = async (reason = '') => {
-    if (running.value === command) return
-    running.value = command
+    if (running.value === path) return
+    running.value = path
     const query = `${isRefused ? '&force=1' : ''}${reason && `&reason=${encodeURIComponent(reason)}`}`
     button.current?.focus()
-    state.value = await request((typeof path === 'string' ? path : path()) + query, { method }).then(
-      () => ({ command, text: done }),
-      ({ message, status }: AgentError) => ({ command, text: sentence(message), status }),
+    state.value = await request(path + query, { method }).then(
+      () => ({ path, text: done }),
+      ({ message, status }: AgentError) => ({ path, text: sentence(message), status }),
     )
-    if (running.value === command) running.value = ''
+    if (running.value === path) running.value = ''
   }
   const hasForm = question !== undefined || takesReason === true
   const isOpen = isAsking === true || isRefused
@@ -48,15 +46,15 @@ export function Action({ label, command, method, path, done = '', question, take
         <button
           type="button"
           ref={button}
-          aria-disabled={running.value === command}
-          onClick={() => (hasForm ? (state.value = { command, isAsking: !isOpen }) : void run())}
+          aria-disabled={running.value === path}
+          onClick={() => (hasForm ? (state.value = { path, isAsking: !isOpen }) : void run())}
         >
           {isOpen ? 'Cancel' : hasForm ? `${label}…` : label}
         </button>
       ) : (
         <small>{label}</small>
       )}
-      <Command text={command} />
+      {command !== '' && <Command text={command} />}
       <p role="status" class={status === undefined ? '' : 'look'}>
         {isAsking ? question : text}
       </p>

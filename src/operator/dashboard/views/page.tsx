@@ -22,7 +22,7 @@ import { Metrics } from './metrics.tsx'
 import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
-import { FoundElsewhere, RestartAll, SiteList } from './site-list.tsx'
+import { FoundElsewhere, SiteList } from './site-list.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
 
@@ -86,7 +86,6 @@ function mapParts(report: HealthReport) {
     <>
       <Jobs jobs={report.jobs} />
       <Changes changes={report.changes} />
-      {pool && <RestartAll key={pool.name} pool={pool} />}
     </>,
   ]
 }

@@ -2,15 +2,12 @@
  * The overview for many sites. Sites in trouble come first and are expanded. Each other site has one
  * row.
  */
-import type { HealthReport, ReportPool } from '../../../cluster/api/index.ts'
-import { toRawRequest } from '../../../cluster/api/raw-request.ts'
-import { formatCount, shell } from '../../../base/tools/format.ts'
+import type { HealthReport } from '../../../cluster/api/index.ts'
+import { formatCount } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
-import { useAnswer } from '../drivers/polling.ts'
 import { metricsOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
-import { charts, isFound, isLive, MINUTE_MS, nowMs, past, place, range, search } from '../state.ts'
+import { charts, isFound, past, place, range, search } from '../state.ts'
 import { amount, RANGE_NAMES } from '../words.ts'
-import { Action } from './action.tsx'
 import { NewFailures } from './failures.tsx'
 import { Labels } from './lists.tsx'
 import { Mark, shapeOf } from './mark.tsx'
@@ -165,34 +162,5 @@ function SiteRow({ site: { pool, level, state, isServing } }: { site: Site }) {
       </td>
       <td class="n">{times ? <Time ms={times.p95Ms} /> : <small>–</small>}</td>
     </tr>
-  )
-}
-
-/**
- * Shows a "Restart all" button for each service of the pool. The services are read from one of its
- * hosts.
- */
-export function RestartAll({ pool: { name, servers } }: { pool: ReportPool }) {
-  const node = servers.find(server => server.member && !server.unreachable && !server.container)?.member
-  const { answer } = useAnswer('GET /v1/status', node && isLive.value ? { node } : undefined, MINUTE_MS)
-  const inPool = (answer?.templates ?? []).filter(({ pool }) => pool === name)
-  const services =
-    inPool.length > 0 ? inPool : (answer?.services.filter(({ pool }) => pool === name) ?? [])
-  if (services.length === 0) return null
-  return (
-    <section>
-      <h2>All servers</h2>
-      {services.map(({ name: service, hasRelease }) => (
-        <Action
-          key={service}
-          label="Restart all"
-          command={shell`muster restart ${service} --everywhere`}
-          method="POST"
-          path={() => toRawRequest('POST /v1/deploy', { service, id: `page-${nowMs.peek()}` }).path}
-          question={`${hasRelease ? 'Its release command runs first. Then ' : ''}${service} restarts host by host, from the files that each host has now. If the first host fails, the others stay as they are.`}
-          done="It has begun."
-        />
-      ))}
-    </section>
   )
 }

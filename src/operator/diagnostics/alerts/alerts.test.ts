@@ -486,12 +486,6 @@ const SITUATIONS: readonly Situation[] = [
     }),
     ['app', 'muster restart api'],
   ],
-  [
-    'service-outdated',
-    'error',
-    raised({ code: 'service-outdated', service: 'app' }),
-    ['muster restart app'],
-  ],
   ['well', 'ok', node({}), ['lb-1', '2 of 2 servers', 'HAProxy 2.6.12', '4 members']],
   ['name-clash', 'error', raised(CLASH), ['lb-1', '10.0.0.9:7946']],
   [

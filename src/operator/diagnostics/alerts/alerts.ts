@@ -1,7 +1,6 @@
 /** Makes the one list of alerts from the facts. The most important alert comes first. */
 import { groupBy, isAtLeast, LEVELS, memoize, type Topic } from '../../../base/tools/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
-import { applicationOf } from '../../../cluster/tags/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { addressesIn, problemsOf } from './addresses.ts'
 import { type Alert, fromRaised, fromReported, makeAlert, sentenceOf } from './alert.ts'
@@ -136,11 +135,8 @@ function doHostsReportMissedDeploy(
   raised: readonly Alert[],
 ): boolean {
   const reports = [...raised, ...facts.reported].filter(({ code }) => code === 'release-outdated')
-  return (
-    applicationOf(replicas.name) !== '' &&
-    replicas.hosts.every(
-      host => !host.isOutdated || reports.some(({ subject }) => subject === host.name),
-    )
+  return replicas.hosts.every(
+    host => !host.isOutdated || reports.some(({ subject }) => subject === host.name),
   )
 }
 

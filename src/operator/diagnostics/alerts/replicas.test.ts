@@ -70,7 +70,6 @@ function factsOf(ring: Ring) {
     servers: [],
     ring: { ...RING, balancers: balancers.map(({ name }) => name) },
     scaled: replicasIn({
-      deployerOf: () => 'lb-9',
       members: [...hosts, ...balancers],
       demands,
       overrideOf: () => ring.override,
@@ -149,7 +148,7 @@ test.each<[string, Ring, string]>([
     { a: without('full'), b: { isDrained: true } },
     'web has no other place, so replicas stay on the drained b',
   ],
-  ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web that lb-9 has reported'],
+  ['missed-deploy', { b: { isOutdated: true } }, 'b missed a deploy of web'],
   ['number-stays', { demand: null }, 'no balancer is alive, so web stays at 5 replicas'],
   ['set-by-hand', { override: 5 }, 'to undo: muster scale web --auto'],
   ['host-lost', { b: { status: 'failed' } }, 'without it, web has 3 of 5 replicas'],

@@ -79,7 +79,7 @@ export function importProcfile({ path, text }: SourceFile, host: ImportHost): Im
     account.name(
       lines.get('release') as FileLine,
       'none',
-      'This runs before each deploy (muster restart --everywhere), not before the first start',
+      'This runs before each deploy (muster restart --all-hosts), not before the first start',
       'release: …',
     )
   if (first === undefined)

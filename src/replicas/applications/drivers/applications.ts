@@ -12,7 +12,7 @@ import {
 import type { EventLog } from '../../../base/event-log/index.ts'
 import { type ApplicationReport, NotFoundError, type TrialReport } from '../../../cluster/api/index.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
-import { completeNumberIn, deployTags } from '../../../cluster/tags/tags.ts'
+import { applicationOf, completeNumberIn, deployTags } from '../../../cluster/tags/tags.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
@@ -60,6 +60,11 @@ export class CompleteReleases {
   get(application: string): DeployId | undefined {
     const deploy = this.#table.get(application)?.value
     return deploy && isPlausibleTime(deploy.number * 1_000, this.#clock.wallMs()) ? deploy : undefined
+  }
+
+  /** Returns the number of the last complete deploy of a service's or a pool's application, or 0. */
+  numberOf(service: string): number {
+    return this.get(applicationOf(service))?.number ?? 0
   }
 
   /** @throws the errors of `Table.set` */

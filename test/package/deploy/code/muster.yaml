@@ -5,7 +5,7 @@ services:
   web:
     build: &build mkdir assets && cp version "assets/$(cat version).js"
     command: gunicorn --bind 0.0.0.0:$PORT --worker-class gthread --threads 8 app
-    release: python3 app.py migrate
+    pre_deploy: python3 app.py migrate
     domains: [code.example.org]
     ready: { http: /up }
     assets: assets

@@ -4,7 +4,7 @@ services:
   web:
     build: { dockerfile: Dockerfile }
     port: 3000
-    release: node app.cjs migrate
+    pre_deploy: node app.cjs migrate
     domains: [image.example.org]
     ready: { http: /up }
     assets: /app/assets

@@ -46,7 +46,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'starts-fail': {
     level: 'error',
     sentence: about =>
-      say`replicas of ${keepFailing(about)}; Muster tries again. To see the output: ${shell`muster logs ${about.name} --everywhere`}`,
+      say`replicas of ${keepFailing(about)}; Muster tries again. To see the output: ${shell`muster logs ${about.name} --all-hosts`}`,
     title: about => {
       const where = failsEverywhere(about) ? '' : say` on ${namesOf(hostsWith(about, 'starts-fail'))}`
       return {
@@ -55,7 +55,7 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
       }
     },
     cause: about => say`Replicas of ${keepFailing(about)}`,
-    advice: ({ name }) => ['Read the log.', shell`muster logs ${name} --everywhere`],
+    advice: ({ name }) => ['Read the log.', shell`muster logs ${name} --all-hosts`],
   },
   'no-image': {
     level: 'error',
@@ -79,16 +79,10 @@ export const REPLICA_ALERTS = typesOf<ReplicasCase>('replicas')({
   'missed-deploy': {
     level: 'error',
     sentence: about =>
-      say`${outdatedHosts(about)} missed a deploy of ${about.name}${ifKnown` that ${about.replicas.deployedBy} has reported`}, so no replica starts there while another host serves. ${applicationOf(about.name) ? deployAgain(applicationOf(about.name)) : shell`Put the new version there, then run: muster restart ${about.name} --on ${outdatedHosts(about)[0]}`}`,
+      say`${outdatedHosts(about)} missed a deploy of ${about.name}, so no replica starts there while another host serves. ${deployAgain(applicationOf(about.name))}`,
     title: { prefix: 'A host of', present: 'has missed a deploy', past: 'had missed a deploy' },
     cause: about => say`${outdatedHosts(about)} may have the old version, and starts no replica`,
-    advice: about =>
-      applicationOf(about.name)
-        ? [`${deployAgain(applicationOf(about.name))}.`]
-        : [
-            'Put the new version on that host, then admit it again.',
-            shell`muster restart ${about.name} --on ${outdatedHosts(about)[0]}`,
-          ],
+    advice: about => [`${deployAgain(applicationOf(about.name))}.`],
   },
   'scale-differs': {
     level: 'notice',

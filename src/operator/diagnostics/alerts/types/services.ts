@@ -146,7 +146,7 @@ export const ENVIRONMENT_ALERTS = typesOf<Named & EnvironmentDifference>('servic
     // Some variables are meant to differ, and Muster cannot know which.
     level: 'notice',
     sentence: ({ name, variables, groups }) =>
-      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}. If they should be equal, correct env or env_file, then run: ${shell`muster restart ${name} --everywhere`}`,
+      say`${name} runs with different values of ${variables}: ${groups.map(hosts => say`one set on ${hosts}`)}. If they should be equal, correct env or env_file, then run: ${shell`muster restart ${name} --all-hosts`}`,
   },
 })
 
@@ -238,5 +238,5 @@ function crashAdvice(about: ServiceCase): Advice {
 }
 
 function readTheLog({ service }: ServiceCase): Advice {
-  return ['Read the log.', shell`muster logs ${service.name} --everywhere`]
+  return ['Read the log.', shell`muster logs ${service.name} --all-hosts`]
 }

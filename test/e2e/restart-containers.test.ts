@@ -1,4 +1,4 @@
-/** A deploy of containers with `scale`, on machines with a Docker engine each. */
+/** A restart of containers with `scale`, on machines with a Docker engine each. */
 // @module-tag long
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -68,7 +68,7 @@ test('a host without a replica pulls the new image, and later heals with it alth
 
   writeFileSync(version, 'v2')
   const load = loadOn(tier, { ratePerSecond: 20 })
-  const output = await tier.ask(lb, 'restart', 'web', '--everywhere', '--watch-for', '1s')
+  const output = await tier.ask(lb, 'restart', 'web', '--all-hosts')
   expect(output).toContain('no replica runs on this host now')
   await untilOnly('v2')
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0 })

@@ -1,5 +1,5 @@
 /**
- * Deploys as people try them, under 100 POSTs a second: no request is lost, and none runs twice. They are slow,
+ * Restarts as people try them, under 100 POSTs a second: no request is lost, and none runs twice. They are slow,
  * because most applications here need 14 s to start.
  */
 import { randomBytes } from 'node:crypto'
@@ -22,9 +22,6 @@ import { eventually } from '../../lab/harness/wait.ts'
 const START_S = 14
 const KEY = randomBytes(32).toString('base64')
 const RUN = `exec ${process.execPath} ${WEBAPP}`
-
-/** Answers the readiness check, and every other request with a 500. */
-const BROKEN = `require("http").createServer((q, a) => { a.statusCode = q.url === "/" && q.method === "GET" ? 200 : 500; a.end() }).listen(process.env.PORT, process.env.HOST)`
 
 interface Site {
   readonly tier: Tier
@@ -98,12 +95,12 @@ test.concurrent('if all hosts apply a change at once, they take turns and lose n
   await expectNothingLost(site)
 })
 
-test.concurrent('muster restart --everywhere replaces all instances and loses nothing', async () => {
+test.concurrent('muster restart --all-hosts replaces all instances and loses nothing', async () => {
   await using tier = await Tier.open()
   const site = await standUp(tier, 2)
   const before = await Promise.all(site.webs.map(pidOf))
   site.release(`sleep ${START_S}; ${RUN}`)
-  await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  await tier.ask(site.lb, 'restart', 'web', '--all-hosts')
   const after = await Promise.all(site.webs.map(pidOf))
   expect(after.every((pid, index) => pid !== undefined && pid !== before[index])).toBe(true)
   await expectNothingLost(site)
@@ -114,53 +111,13 @@ test.concurrent('a host that an operator has drained gets the new version, and s
   const site = await standUp(tier, 3)
   await tier.ask(site.lb, 'drain', 'web-2')
   const before = await Promise.all(site.webs.map(pidOf))
-  const told = await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  const told = await tier.ask(site.lb, 'restart', 'web', '--all-hosts')
   expect(told).toContain('web-2: ready, but gets no requests, because it is drained')
-  expect(told).toContain('web-3: ready; watching it for')
   const after = await Promise.all(site.webs.map(pidOf))
   expect(after.every((pid, index) => pid !== undefined && pid !== before[index])).toBe(true)
   await untilReady(site.lb, ['web-3', 'web-4'])
   await expectNothingLost(site)
 })
-
-test.concurrent.each([
-  ['a fixed port', {}],
-  ['port: auto', { port: 'auto' }],
-])(
-  'a host with %s that was dead during a deploy gets no requests with its old version',
-  async (_, more) => {
-    await using tier = await Tier.open()
-    const site = await standUp(tier, 3, more)
-    const dead = site.webs[2] as TierAgent
-    const pid = await pidOf(dead)
-    site.load.killBegins()
-    await tier.signal(dead.name, 'KILL')
-    await tier.signal(pid as number, 'KILL')
-    await eventually(
-      () => site.lb.status(),
-      ({ members }) => members.failed === 1,
-    )
-    site.load.killEnds()
-    const told = await tier.ask(site.lb, 'restart', 'web', '--everywhere')
-    expect(told).toContain('web-4 has missed the deploy. When it is back, it gets no requests')
-    tier.startAgain(dead.name, 4)
-    await eventually(
-      () => dead.status(),
-      ({ alerts = [] }) => alerts.some(({ code }) => code === 'service-outdated'),
-    )
-    const isKeptOut = (pool: Awaited<ReturnType<typeof poolOf>>) =>
-      pool.some(({ state, why }) => state === 'drain' && why?.code === 'outdated')
-    await eventually(() => poolOf(site.lb), isKeptOut)
-    edit(dead, '2')
-    expect(await tier.ask(dead, 'apply')).toContain('this host has missed a deploy')
-    await eventually(() => poolOf(site.lb), isKeptOut)
-    await tier.ask(dead, 'restart', 'web')
-    await untilReady(site.lb, ['web-2', 'web-3', 'web-4'])
-    const { lost, doubled, unknown, postsAtKills } = await verdictOn(tier, site.load)
-    expect({ lost, doubled }).toEqual({ lost: 0, doubled: 0 })
-    expect(unknown).toBeLessThanOrEqual(postsAtKills)
-  },
-)
 
 test.concurrent('two agents that get SIGTERM at the same moment and start again lose nothing', async () => {
   await using tier = await Tier.open()
@@ -212,12 +169,6 @@ const BAD_VERSIONS = {
     '3999',
     { ready: { http: '/', timeout: '5s' } },
   ],
-  'crashes after some seconds': [
-    `(${RUN}) & sleep 4; echo "Error: connection lost"; exit 1`,
-    'exit status 1',
-    {},
-  ],
-  'answers with errors': [`exec ${process.execPath} -e '${BROKEN}'`, 'error', {}],
 } as const
 
 for (const [what, [script, words, more]] of Object.entries(BAD_VERSIONS))
@@ -226,20 +177,14 @@ for (const [what, [script, words, more]] of Object.entries(BAD_VERSIONS))
     const site = await standUp(tier, 3, more)
     const before = await Promise.all(site.webs.map(pidOf))
     site.release(script)
-    const failure = await tier.ask(site.lb, 'restart', 'web', '--everywhere').catch(String)
+    const failure = await tier.ask(site.lb, 'restart', 'web', '--all-hosts').catch(String)
     const [firstLine = ''] = String(failure)
       .split('\n')
       .filter(line => line.includes('failed'))
     expect(firstLine).toContain(words)
     const after = await Promise.all(site.webs.map(pidOf))
     expect(after.slice(1)).toEqual(before.slice(1))
-    if (what !== 'answers with errors' && what !== 'crashes after some seconds')
-      return await expectNothingLost(site)
-    await site.load.stop()
-    const names = site.webs.map(({ name }) => name)
-    site.release(RUN)
-    await tier.ask(site.lb, 'restart', 'web', '--everywhere')
-    await untilReady(site.lb, names)
+    await expectNothingLost(site)
   })
 
 test.concurrent('a server that was kept out after many crashes gets requests right after a restart', async () => {
@@ -267,7 +212,7 @@ test.concurrent('a version that needs a minute to start is awaited if ready.time
   await using tier = await Tier.open()
   const site = await standUp(tier, 2, { ready: { http: '/', timeout: '90s' } })
   site.release(`sleep 60; ${RUN}`)
-  await tier.ask(site.lb, 'restart', 'web', '--everywhere')
+  await tier.ask(site.lb, 'restart', 'web', '--all-hosts')
   await eventually(
     () => site.lb.status(),
     ({ balancer }) => balancer?.pools[0]?.servers.every(({ state }) => state === 'ready') === true,

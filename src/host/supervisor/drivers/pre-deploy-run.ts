@@ -1,25 +1,25 @@
 import { type Deps, deferred, messageOf, type Timer } from '../../../base/tools/index.ts'
 import { describeFailure } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
-import type { ReleaseEnd, ServiceReason } from '../reason.ts'
+import type { PreDeployEnd, ServiceReason } from '../reason.ts'
 import type { Runtime, RuntimeEvents } from '../runtime.ts'
 import type { ServiceSpec } from '../spec.ts'
 
-interface ReleaseDeps extends Pick<Deps, 'clock' | 'log'> {
+interface PreDeployDeps extends Pick<Deps, 'clock' | 'log'> {
   readonly createRuntime: (events: RuntimeEvents) => Runtime
 }
 
 const TIMEOUT_MS = 600_000
 
 /**
- * One run of a service's `release` command. Like a service, it keeps running if the agent is killed,
+ * One run of a service's `pre_deploy` command. Like a service, it keeps running if the agent is killed,
  * because an interrupted migration is worse than a migration whose result is lost.
  */
-export class ReleaseRun {
+export class PreDeployRun {
   /** Resolves when the command has ended, and its files are removed. Never rejects. */
-  readonly ended: Promise<ReleaseEnd>
+  readonly ended: Promise<PreDeployEnd>
   readonly #spec: ServiceSpec
-  readonly #deps: ReleaseDeps
+  readonly #deps: PreDeployDeps
   readonly #runtime: Runtime
   readonly #output = new LastOutput()
   readonly #exit = deferred<ServiceReason>()
@@ -27,14 +27,14 @@ export class ReleaseRun {
   readonly #started: Promise<void>
   #lineCount = 0
   #timer: Timer | undefined
-  #stopCause: ReleaseEnd | undefined
+  #stopCause: PreDeployEnd | undefined
   #closing: Promise<void> | undefined
 
   /**
-   * @param spec from `releaseSpecOf`
+   * @param spec from `preDeploySpecOf`
    * @param how `adopt`: only watches the command that an earlier agent has started
    */
-  constructor(spec: ServiceSpec, how: 'start' | 'adopt', deps: ReleaseDeps) {
+  constructor(spec: ServiceSpec, how: 'start' | 'adopt', deps: PreDeployDeps) {
     this.#spec = spec
     this.#deps = deps
     this.#runtime = deps.createRuntime({
@@ -45,8 +45,10 @@ export class ReleaseRun {
         this.#lineCount++
       },
     })
-    const timeoutMs = spec.release_timeout ?? TIMEOUT_MS
-    this.#timer = deps.clock.after(timeoutMs, () => this.stop({ code: 'release-timeout', timeoutMs }))
+    const timeoutMs = spec.pre_deploy_timeout ?? TIMEOUT_MS
+    this.#timer = deps.clock.after(timeoutMs, () =>
+      this.stop({ code: 'pre-deploy-timeout', timeoutMs }),
+    )
     this.#started = this.#start(how)
     this.ended = this.#untilEnded()
   }
@@ -66,7 +68,10 @@ export class ReleaseRun {
   }
 
   /** Sends the service's stop signal, and kills the command after `killAfterMs`. */
-  stop(cause: ReleaseEnd = { code: 'release-stopped' }, killAfterMs = this.#spec.stop.timeout): void {
+  stop(
+    cause: PreDeployEnd = { code: 'pre-deploy-stopped' },
+    killAfterMs = this.#spec.stop.timeout,
+  ): void {
     if (!this.isRunning) return
     this.#stopCause ??= cause
     this.#startAbort.abort()
@@ -95,12 +100,12 @@ export class ReleaseRun {
     }
   }
 
-  async #untilEnded(): Promise<ReleaseEnd> {
+  async #untilEnded(): Promise<PreDeployEnd> {
     const reason = await this.#exit.promise
     await this.#close({ remove: true })
     if (this.#stopCause !== undefined) return this.#stopCause
     if (reason.code === 'exited' && reason.status === 0 && reason.background === undefined)
-      return { code: 'release-done' }
+      return { code: 'pre-deploy-done' }
     return describeFailure(reason, this.#output.lines).reason
   }
 
@@ -109,7 +114,7 @@ export class ReleaseRun {
     this.#closing ??= this.#runtime.release(options).catch((failure: unknown) => {
       this.#deps.log.warn(
         { reason: messageOf(failure) },
-        'cannot remove the files of the command release',
+        'cannot remove the files of the command pre_deploy',
       )
     })
     return this.#closing
@@ -120,7 +125,10 @@ export class ReleaseRun {
     try {
       this.#runtime.signal(signal, to)
     } catch (failure) {
-      this.#deps.log.warn({ signal, reason: messageOf(failure) }, 'cannot signal the command release')
+      this.#deps.log.warn(
+        { signal, reason: messageOf(failure) },
+        'cannot signal the command pre_deploy',
+      )
     }
   }
 }

@@ -1,0 +1,139 @@
+/** `muster restart --all-hosts` through a real socket. The hosts are scripted. */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { silentLog } from '../../base/tools/index.ts'
+import { type ApiBackend, PeerUnreachableError, RefusedError } from '../../cluster/api/index.ts'
+import { startApi } from '../../cluster/api/server.ts'
+import { type RestartOptions, runRestart } from './restart.ts'
+
+/** The responses of the hosts, by endpoint. */
+type Script = Readonly<Record<string, (node: string) => unknown>>
+
+const READY = {
+  service: 'web',
+  state: 'done',
+  sentence: 'ready',
+  why: { code: 'rollout-done' },
+  output: [],
+}
+const STARTING = { ...READY, state: 'running', sentence: 'starting', why: { code: 'rollout-starting' } }
+const WEB = { services: [{ name: 'web', state: 'ready', pool: 'web' }] }
+
+function memberOf(name: string, status = 'alive', tags: object = { 'pool.web': '3000' }) {
+  return { name, status, tags }
+}
+
+/** Runs the command on `web-1`, in a cluster with `web-2` and `web-3`. */
+async function restart(script: Script, options: Partial<RestartOptions> = {}) {
+  const directory = mkdtempSync(join(tmpdir(), 'restart-'))
+  const socket = join(directory, 'a.sock')
+  const restarted: string[] = []
+  const responses: Script = {
+    'GET /v1/members': () => ({ members: ['web-3', 'web-2', 'web-1'].map(name => memberOf(name)) }),
+    'GET /v1/refused-members': () => ({ members: [] }),
+    'GET /v1/status': () => WEB,
+    'POST /v1/restart': node => ({ restart: 'begun', count: restarted.push(node) }),
+    'GET /v1/rollout': () => READY,
+    ...script,
+  }
+  const handlers = Object.fromEntries(
+    Object.entries(responses).map(([endpoint, respond]) => [endpoint, () => respond('web-1')]),
+  )
+  const ask = async (node: string, endpoint: string) => responses[endpoint]?.(node)
+  const backend = () => ({ node: 'web-1', ask, handlers }) as unknown as ApiBackend
+  await using _ = await startApi({ socketPath: socket }, { log: silentLog, backend })
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const stdout = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const textOf = ({ mock }: typeof stderr) => mock.calls.map(([text]) => String(text)).join('')
+  const listenersBefore = [...process.listeners('SIGINT'), ...process.listeners('SIGTERM')]
+  onTestFinished(() => {
+    for (const signal of ['SIGINT', 'SIGTERM'] as const)
+      for (const listener of process.listeners(signal))
+        if (!listenersBefore.includes(listener)) process.off(signal, listener)
+    vi.restoreAllMocks()
+    process.exitCode = undefined
+    rmSync(directory, { recursive: true })
+  })
+  await runRestart({ socket, allHosts: true, wait: true, ...options }, 'web')
+  return { restarted, stderr: textOf(stderr), stdout: textOf(stdout), exit: process.exitCode ?? 0 }
+}
+
+test('the hosts restart in the order of their names, and JSON has the outcome of each', async () => {
+  const { stdout, exit } = await restart({}, { output: 'json' })
+  const hosts = ['web-1', 'web-2', 'web-3'].map(node => ({ node, ...READY }))
+  expect(JSON.parse(stdout)).toEqual({ hosts, notRestarted: [] })
+  expect(exit).toBe(0)
+})
+
+test('a host that refuses its restart ends the command, which names the remaining hosts', async () => {
+  const { stderr, exit } = await restart({
+    'POST /v1/restart': node =>
+      node === 'web-2' ? Promise.reject(new RefusedError('no env_file')) : { restart: 'begun' },
+  })
+  expect(stderr).toMatch(/web-1: ready\nweb-2 failed: .*no env_file.*\nnot restarted: web-3\n$/)
+  expect(exit).toBe(1)
+})
+
+test('after Ctrl-C, no other host begins', async () => {
+  const { stderr, restarted, exit } = await restart({
+    'GET /v1/rollout': node => (node === 'web-2' && process.emit('SIGINT') ? STARTING : READY),
+  })
+  expect(stderr).toMatch(/interrupted; the restart on web-2 goes on\nnot restarted: web-3\n$/)
+  expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-2'], exit: 1 })
+})
+
+test.each([
+  ['failed', 'pool.web', 1],
+  ['failed', 'pool.db', 0],
+  ['alive', 'scale.web', 1],
+  ['alive', 'role', 0],
+])(
+  'a silent member that is %s and has the tag %s is named, with exit status %d',
+  async (status, tag, expected) => {
+    const members = [memberOf('web-1'), memberOf('silent', status, { [tag]: 'a1b1' })]
+    const { stderr, restarted, exit } = await restart({
+      'GET /v1/members': () => ({ members }),
+      'GET /v1/status': node =>
+        node === 'web-1' ? WEB : Promise.reject(new PeerUnreachableError('no route')),
+    })
+    expect(stderr).toContain('silent is left out: ')
+    expect({ restarted, exit }).toEqual({ restarted: ['web-1'], exit: expected })
+  },
+)
+
+test('a host that the pool does not allow is left out, also if it names no pool', async () => {
+  const { stderr, restarted, exit } = await restart({
+    'GET /v1/refused-members': () => ({ members: ['web-2'] }),
+    'GET /v1/status': node =>
+      node === 'web-2' ? { services: [{ name: 'web', state: 'ready' }] } : WEB,
+  })
+  expect(stderr).toContain('web-2 is left out: balancer.pools.web.allow_servers lacks its address')
+  expect({ restarted, exit }).toEqual({ restarted: ['web-1', 'web-3'], exit: 0 })
+})
+
+test('a worker without a pool restarts on the hosts that have it', async () => {
+  const { restarted } = await restart({
+    'GET /v1/status': node => ({ services: node === 'web-2' ? [] : [{ name: 'web', state: 'ready' }] }),
+  })
+  expect(restarted).toEqual(['web-1', 'web-3'])
+})
+
+test.each([true, false])(
+  'only a fixed port gets the advice `port: auto`; it is set: %s',
+  async hasAutoPort => {
+    const { stderr } = await restart({
+      'GET /v1/status': () => ({
+        services: [{ name: 'web', state: 'backoff', pool: 'web', hasAutoPort }],
+      }),
+      'GET /v1/rollout': () => ({ ...READY, state: 'failed' }),
+      'GET /v1/why': () => ({
+        answer: { code: 'pool-empty', level: 'error', subject: 'web' },
+        also: [],
+      }),
+    })
+    expect(stderr).toContain('users are affected')
+    expect(stderr.includes('port: auto')).toBe(!hasAutoPort)
+  },
+)

@@ -1,0 +1,91 @@
+import {
+  NotFoundError,
+  RefusedError,
+  type PreDeployReport,
+  type RequestOf,
+} from '../../cluster/api/index.ts'
+import { type Random, shell } from '../../base/tools/index.ts'
+import { applicationOf } from '../../cluster/tags/index.ts'
+import type { EventLog } from '../../base/event-log/index.ts'
+import type {
+  PreDeployEnd,
+  PreDeployRun,
+  ServiceSpec,
+  Supervisor,
+} from '../../host/supervisor/index.ts'
+import { withCurrentEnvFiles } from './env-files.ts'
+import { toSentence } from './sentences.ts'
+
+export interface PreDeploysDeps {
+  readonly node: string
+  readonly random: Random
+  readonly supervisor: Supervisor
+  readonly eventLog: Pick<EventLog, 'append'>
+  /** Returns the services as an offered deploy would make them. @throws NotFoundError, ConfigError */
+  readonly offeredServices: (application: string, deploy: number) => readonly ServiceSpec[]
+}
+
+interface PreDeploy {
+  readonly id: string
+  readonly run: PreDeployRun
+  end?: PreDeployEnd
+}
+
+/** Runs the command `pre_deploy` of this host's services when a deploy asks, and never by itself. */
+export class PreDeploys {
+  readonly #deps: PreDeploysDeps
+  /** The last run of each service. */
+  readonly #last = new Map<string, PreDeploy>()
+
+  constructor(deps: PreDeploysDeps) {
+    this.#deps = deps
+  }
+
+  /**
+   * Starts the `pre_deploy` command that a service has in an offered deploy, and returns the id of the run.
+   * @throws NotFoundError; RefusedError if the service has no such command, or if it runs already
+   */
+  begin({ service, deploy, user: actor = 'operator' }: RequestOf<'POST /v1/pre-deploy'>) {
+    const { node, random, supervisor, eventLog, offeredServices } = this.#deps
+    const specs = offeredServices(applicationOf(service), deploy)
+    const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)
+    if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
+    if (spec.pre_deploy === undefined)
+      throw new RefusedError(`services.${service}.pre_deploy is not set on ${node}`)
+    const run = supervisor.runPreDeploy(withCurrentEnvFiles(spec))
+    if (run === undefined)
+      throw new RefusedError(
+        `the pre_deploy of ${service} still runs on ${node}. To see its output: ${shell`muster logs ${service}`}`,
+      )
+    const preDeploy: PreDeploy = { id: random.float().toString(36).slice(2), run }
+    this.#last.set(service, preDeploy)
+    const record = { kind: 'command', actor, command: shell`pre_deploy ${service}` } as const
+    eventLog.append({ ...record, outcome: 'begun' })
+    void run.ended.then(end => {
+      preDeploy.end = end
+      eventLog.append({
+        ...record,
+        outcome: end.code === 'pre-deploy-done' ? 'done' : `failed: ${toSentence(end)}`,
+      })
+    })
+    return { id: preDeploy.id }
+  }
+
+  /** @throws NotFoundError if this agent has not begun that run */
+  report(id: string, after: number): PreDeployReport {
+    const { run, end } = this.#find(id)
+    if (end === undefined) return { state: 'running', ...run.outputAfter(after) }
+    const state = end.code === 'pre-deploy-done' ? 'done' : 'failed'
+    return { state, sentence: toSentence(end), ...run.outputAfter(after) }
+  }
+
+  stop(id: string): void {
+    this.#find(id).run.stop()
+  }
+
+  #find(id: string): PreDeploy {
+    const preDeploy = [...this.#last.values()].find(last => last.id === id)
+    if (preDeploy !== undefined) return preDeploy
+    throw new NotFoundError(`the agent of ${this.#deps.node} has restarted, so the result is not known`)
+  }
+}
