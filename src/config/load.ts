@@ -189,7 +189,7 @@ function withoutServices(source: SettingsSource, names: readonly string[]): Sett
 }
 
 /** Keeps only the settings that the user has written. */
-export function withoutDefaults(settings: unknown, written: unknown): unknown {
+function withoutDefaults(settings: unknown, written: unknown): unknown {
   if (!isRecord(written) || !isRecord(settings)) return settings
   const keys = Object.keys(written)
   return Object.fromEntries(keys.map(key => [key, withoutDefaults(settings[key], written[key])]))

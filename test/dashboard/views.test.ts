@@ -222,17 +222,6 @@ test('no band and no count looks well while every request fails', { tags: 'long'
   expect(bands[1]).toBe(bands[0])
 })
 
-test('a rollback needs a second click', { tags: 'long' }, async () => {
-  await using agent = await ScriptedAgent.start({ ...REPORTS.well, lastApply: REPORTS.sites.lastApply })
-  await using page = await openPage(browser, agent.link())
-  await button(page, 'Roll back…').click()
-  await page.getByText('Other balancers keep theirs.').waitFor()
-  expect(agent.actions).toEqual([])
-  await button(page, 'Roll back').click()
-  await button(page, 'Roll back…').waitFor()
-  expect(agent.actions).toEqual(['DELETE /v1/apply?generation=4'])
-})
-
 test('an operator finds a server, and drains it against a guard, with the keyboard alone', {
   tags: 'long',
 }, async () => {

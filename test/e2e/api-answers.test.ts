@@ -91,10 +91,6 @@ async function configure(lb: string): Promise<void> {
   writeFileSync(file, readFileSync(file, 'utf8').replace('"10s"', '"20s"'))
   expect((await ask(lb, 'GET /v1/plan')).settings).toHaveLength(1)
   await ask(lb, 'POST /v1/apply')
-  await ask(lb, 'GET /v1/generations')
-  await ask(lb, 'POST /v1/rollback')
-  await ask(lb, 'POST /v1/apply')
-  await ask(lb, 'DELETE /v1/apply', { generation: 2 })
 }
 
 async function drain(lb: string): Promise<void> {

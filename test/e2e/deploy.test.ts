@@ -146,7 +146,6 @@ asRoot(
     expect((await site.muster('shop', ['status'])).output).toMatch(/^shop +\w{12} +complete/m)
     const { report } = await apiRequest(site.agent(1).socket, 'GET /v1/report')
     expect(report).toMatchObject({ releases: [{ application: 'shop', commit: expect.any(String) }] })
-    expect(report.lastApply).toBeUndefined() // its rollback would remove the pools
     await deploy(site, ['--remove'])
     for (const host of [1, 2, 3]) await until(async () => (await pidsOn(site, host)).length === 0)
     expect(workerOn(site, 2)).toBe('v3')

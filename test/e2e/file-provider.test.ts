@@ -133,7 +133,7 @@ test.concurrent('apply adds, changes and removes `from`, and members are in the 
 
   await apply()
   await untilPool(tier, balancer, 'member')
-  await tier.ask(balancer, 'rollback')
+  await apply({ file: '../b.json', ring: true })
   await untilPool(tier, balancer, 4, 'member')
   expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
   expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })

@@ -318,7 +318,7 @@ test('only an agent with the balancer key gets a private key, and the history na
   )
   const api = `http://${tier.ip(1)}:7374`
   const key = await keyFor(balancer, api)
-  for (const path of ['certificates', 'certificates?a', 'plan', 'generations'])
+  for (const path of ['certificates', 'certificates?a', 'plan'])
     expect((await send(`${api}/v1/${path}`, { key })).status).toBe(403)
   const keyLine =
     /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''

@@ -136,7 +136,7 @@ test('each role may do only its own things, and no key reaches configuration, ce
   expect(scraped.body).toMatch(/^muster_status \d$/m)
   for (const name of ['certificates', 'certificates?node=web-1', 'plan', 'keys', 'report/../keys'])
     expect(await statusOf(`${api}/v1/${name}`, { key: operator }), name).toBe(403)
-  for (const name of ['apply', 'rollback', 'handover', 'reject', 'keys?role=metrics&user=x'])
+  for (const name of ['apply', 'handover', 'reject', 'keys?role=metrics&user=x'])
     expect(await statusOf(`${api}/v1/${name}`, { method: 'POST', key: operator }), name).toBe(403)
 })
 
@@ -161,30 +161,6 @@ test("each action is in the history once, with the key's person, also if it was 
   expect(await commandsIn(web)).toContainEqual(
     expect.stringMatching(/^anna@lb, dashboard from [\d.]+ \| restart web \| begun$/),
   )
-})
-
-test('an operator rolls back the last change and no other, and gets no part of the configuration', async () => {
-  const key = await keyFor(lb, page)
-  const file = join(lb.directory, 'muster.yaml')
-  const first = readFileSync(file, 'utf8')
-  const rollBack = (generation: number) =>
-    send(`${page}/v1/apply?generation=${generation}`, { method: 'DELETE', key })
-  for (const timeout of ['"20s"', '"30s"']) {
-    writeFileSync(file, first.replace('"10s"', timeout))
-    await apiRequest(lb.socket, 'POST /v1/apply', { user: 'bob' })
-  }
-  await eventually(
-    () => apiRequest(lb.socket, 'GET /v1/report'),
-    ({ report: { lastApply } }) => lastApply?.generation === 3 && lastApply.who === 'bob',
-  )
-  expect((await rollBack(2)).status).toBe(409)
-  expect(JSON.parse((await rollBack(3)).body)).toEqual({ generation: 2 })
-  for (const generation of [3, 2]) expect((await rollBack(generation)).status).toBe(409)
-  expect(await commandsIn(lb)).toContainEqual(
-    expect.stringMatching(/^anna@lb, dashboard \| rollback to generation 2 \| /),
-  )
-  writeFileSync(file, first)
-  await apiRequest(lb.socket, 'POST /v1/apply')
 })
 
 test('HAProxy serves dashboard.host over HTTPS only, and other names reach the site', async () => {

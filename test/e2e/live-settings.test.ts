@@ -106,7 +106,7 @@ test.concurrent.for(['SIGHUP', 'muster apply'])(
   },
 )
 
-test.concurrent('max_connections and watch change with apply, and change back with rollback', async () => {
+test.concurrent('max_connections and watch change with apply, and change back', async () => {
   await using tier = await Tier.open()
   const balancer = tier.balancer()
   await eventually(

@@ -26,12 +26,9 @@ function siteWith(tier: Tier, pools: object): object {
   return { balancer: { stats: `${tier.ip(1)}:1936`, frontends, pools } }
 }
 
-const GENERATIONS = /^(\d+) +\S+ +(\S+) +[0-9a-f]{12} +(in force)?$/gm
-
-test('plan shows what apply then does, and a rollback survives kill -9 until the next apply', async () => {
+test('plan shows what apply then does', async () => {
   await using tier = await Tier.open()
-  const start = (server: string) => tier.balancer({}, siteWith(tier, { web: { timeouts: { server } } }))
-  const balancer = start('30s')
+  const balancer = tier.balancer({}, siteWith(tier, { web: { timeouts: { server: '30s' } } }))
   tier.backend('web-1', 2)
   await untilReady(balancer, ['web-1'])
   const file = () => readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')
@@ -59,28 +56,14 @@ test('plan shows what apply then does, and a rollback survives kill -9 until the
   )
   expect(file()).toContain('timeout server 12000ms')
 
-  const back = await muster(balancer, 'rollback')
-  expect(back.stdout).toContain('applied by a hitless reload')
-  expect(file()).toContain('timeout server 30000ms')
-  await tier.signal('lb', 'KILL')
-  start('12s')
-  await untilReady(balancer, ['web-1'])
-  expect(file()).toContain('timeout server 30000ms')
-  expect((await muster(balancer, 'status')).stdout).toContain(
-    'the balancer went back to generation 1 of the configuration',
-  )
-  const listed = (await muster(balancer, 'rollback', '--list')).stdout
-  expect([...listed.matchAll(GENERATIONS)].map(([, number, , current]) => [number, current])).toEqual([
-    ['1', 'in force'],
-    ['2', undefined],
-  ])
+  writeFileSync(yaml, readFileSync(yaml, 'utf8').replace('"12s"', '"13s"'))
   const applied = async () =>
     JSON.parse((await muster(balancer, 'apply', '-o', 'json')).stdout) as ApplyReport
   expect((await applied()).plan).toMatchObject({
     method: 'reload',
     id: expect.stringMatching(/^[0-9a-f]{12}$/) as string,
   })
-  expect(file()).toContain('timeout server 12000ms')
+  expect(file()).toContain('timeout server 13000ms')
   const nothing = JSON.parse((await muster(balancer, 'plan', '-o', 'json')).stdout) as PlanReport
   expect(await applied()).toMatchObject({
     plan: { method: 'nothing', id: nothing.id },
@@ -88,30 +71,7 @@ test('plan shows what apply then does, and a rollback survives kill -9 until the
   })
   expect(await ask(tier.site)).toBe('web-1')
   const history = (await muster(balancer, 'history', '--kind', 'command,receipt')).stdout
-  expect(history).toContain('rollback to generation 1')
-})
-
-test('a rollback stays in force after a restart when the files also had changes that were never applied', async () => {
-  await using tier = await Tier.open()
-  const start = (server: string) => tier.balancer({}, siteWith(tier, { web: { timeouts: { server } } }))
-  const balancer = start('30s')
-  tier.backend('web-1', 2)
-  await untilReady(balancer, ['web-1'])
-  const file = () => readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')
-  const yaml = join(balancer.directory, 'muster.yaml')
-  const write = (before: string, after: string) =>
-    writeFileSync(yaml, readFileSync(yaml, 'utf8').replace(`"${before}"`, `"${after}"`))
-  write('30s', '12s')
-  await muster(balancer, 'apply')
-  write('12s', '13s')
-  await muster(balancer, 'rollback')
-  expect(file()).toContain('timeout server 30000ms')
-  await tier.signal('lb', 'KILL')
-  start('13s')
-  await untilReady(balancer, ['web-1'])
-  expect(file()).toContain('timeout server 30000ms')
-  await muster(balancer, 'apply')
-  expect(file()).toContain('timeout server 13000ms')
+  expect(history).toContain('applied, receipt')
 })
 
 test('apply changes nothing when one part of the configuration cannot be applied', async () => {
@@ -136,6 +96,25 @@ test('apply changes nothing when one part of the configuration cannot be applied
   writeFileSync(yaml, text)
   expect((await muster(balancer, 'apply')).code).toBe(0)
   expect((await muster(balancer, 'status')).stdout).not.toContain('was not applied')
+})
+
+test('a failed apply returns to the text that the template had before', async () => {
+  await using tier = await Tier.open()
+  const path = join(tier.directory, 'site.hbs')
+  writeFileSync(path, siteTemplate(tier, 'balance roundrobin'))
+  const services = { job: { command: 'sleep 600' } }
+  const balancer = tier.balancer({}, { services, balancer: { template: path, pools: { web: {} } } })
+  await eventually(
+    () => balancer.status(),
+    status => status.services.some(({ name, state }) => name === 'job' && state === 'ready'),
+  )
+  const yaml = join(balancer.directory, 'muster.yaml')
+  writeFileSync(yaml, readFileSync(yaml, 'utf8').replace('sleep 600', 'exit 3'))
+  writeFileSync(path, siteTemplate(tier, 'balance leastconn'))
+  await expect(tier.ask(balancer, 'apply')).rejects.toThrow('The previous configuration')
+  expect(readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')).toContain(
+    'balance roundrobin',
+  )
 })
 
 test('watched files are applied when they change, and a broken one is reported once and not used', async () => {

@@ -506,11 +506,6 @@ test.concurrent('muster why explains trouble with the template, configuration, H
   writeFileSync(path, soundTemplate(tier, 'balance leastconn'))
   expect((await muster(lb, 'apply')).exit).toBe(0)
   expect(await ask(tier.site)).toMatch(/status 200|fine/)
-  expect((await muster(lb, 'rollback')).exit).toBe(0)
-  expect(
-    await says(lb, undefined, /^the balancer went back to generation 1 of the configuration/),
-  ).toBe(0)
-  expect((await muster(lb, 'apply')).exit).toBe(0)
 
   await onHost(tier, `echo '# by hand' >> ${state}/haproxy.cfg`)
   expect(

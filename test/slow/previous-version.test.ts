@@ -40,7 +40,7 @@ async function remainderOf(tier: Tier, [lb, ...backends]: readonly TierAgent[]):
       backends.map(async agent => (await statusOf(tier, agent)).services[0]?.pid),
     ),
     drains: drains.map(({ server, reason, by, since }) => ({ server, reason, by, since })),
-    rollback: haproxyFile(lb as TierAgent).includes('timeout server 30000ms'),
+    isApplied: haproxyFile(lb as TierAgent).includes('timeout server 12000ms'),
   }
 }
 
@@ -53,11 +53,10 @@ test('an old agent is replaced by a new one under load, and back, and everything
   const yaml = join(lb.directory, 'muster.yaml')
   writeFileSync(yaml, readFileSync(yaml, 'utf8').replace('"30s"', '"12s"'))
   await tier.ask(lb, 'apply')
-  await tier.ask(lb, 'rollback')
   await tier.ask(lb, 'drain', 'web-4', '--reason', 'new disk')
   const before = await remainderOf(tier, [lb, ...backends])
   const history = (await ask<HistoryPage>(tier, lb, 'history')).records
-  expect(before).toMatchObject({ rollback: true, drains: [{ server: 'web-4', reason: 'new disk' }] })
+  expect(before).toMatchObject({ isApplied: true, drains: [{ server: 'web-4', reason: 'new disk' }] })
 
   await using load = loadOn(tier, { rates: RATES })
   await load.untilServed('web-2')

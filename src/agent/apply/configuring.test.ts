@@ -3,13 +3,10 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { type Order, PlanStaleError, type Preview } from '../../balancer/haproxy/index.ts'
-import { silentLog } from '../../base/tools/index.ts'
-import { VirtualClock } from '../../../test/support/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { type AgentConfig, loadConfig } from '../../config/index.ts'
 import { Configuring } from './configuring.ts'
-import { Generations } from './generations.ts'
 import type { EventHandlers } from '../../gossip/handlers/index.ts'
 import type { NodeTags } from '../../host/announce/node-tags.ts'
 import type { HostServices } from '../services/services.ts'
@@ -44,24 +41,26 @@ class Site {
   readonly outcomes: string[] = []
   services: string[] = []
   preview: Preview | Promise<Preview> = PREVIEW
-  /** The servers' time limit in the settings that the balancer got last. */
-  serverMs: number | undefined
-  /** How often services, handlers and tags were taken over. */
-  taken = 0
-  readonly generations = new Generations(directory, { clock: new VirtualClock(), log: silentLog })
+  /** Rolls the last change back, as a failed instance does. */
+  undo: ((reason: string) => Promise<void>) | undefined
   written = siteWith('30s')
+  applied = { settings: this.written.balancer } as SettingsWithTemplate
   configuring!: Configuring
 
-  /** Starts anew, as an agent does, with the configuration that is written. */
+  /** The servers' time limit in the settings that the balancer got last. */
+  get serverMs(): number | undefined {
+    return this.applied.settings.pools['web']?.timeouts.server
+  }
+
+  /** Starts with the configuration that is written. */
   async start(): Promise<this> {
-    const { generations } = this
-    if (this.written.balancer !== undefined) await generations.load(this.written.balancer)
     const balancing = {
+      applied: this.applied,
       plan: () => Promise.resolve(this.preview),
-      apply: ({ settings }: SettingsWithTemplate, order: Order) => {
-        this.serverMs = settings.pools['web']?.timeouts.server
+      apply: (next: SettingsWithTemplate, order: Order) => {
         if (order.expected !== undefined && order.expected !== PREVIEW.id)
           throw new PlanStaleError(order.expected)
+        this.applied = balancing.applied = next
         this.orders.push(order)
         return Promise.resolve(undefined)
       },
@@ -70,14 +69,13 @@ class Site {
     this.configuring = new Configuring(this.written, {
       readConfig: () => this.written,
       withLayers: config => config,
-      generations,
       saveFiles: () => Promise.resolve(),
       balancing: balancing as unknown as Balancing,
       eventLog: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },
       services: {
         preview: () => ({ services: this.services, newInstances: [] }),
         assertApplicable: () => undefined,
-        change: () => this.taken++,
+        change: (_next: unknown, _tags: unknown, undo: Site['undo']) => (this.undo = undo),
       } as unknown as HostServices,
       handlers: { replace: () => undefined } as unknown as EventHandlers,
       tags: own as unknown as NodeTags,
@@ -129,11 +127,8 @@ test('a plan that began before the files became wrong does not end the alert abo
   expect(site.configuring.alerts()).toMatchObject([{ message: 'typo' }])
 })
 
-test('after a rollback, the plan and the receipt list the settings that `muster apply` would change back', async () => {
+test('after an automatic rollback, the plan and the receipt list the settings that `muster apply` would change again', async () => {
   const site = await new Site().start()
-  const { balancer } = site.written
-  if (balancer === undefined) throw new Error('no balancer')
-  await site.generations.record(balancer, 'start')
   site.written = siteWith('12s')
   const path = 'balancer.pools.web.timeouts.server'
   const changed = {
@@ -143,40 +138,22 @@ test('after a rollback, the plan and the receipt list the settings that `muster 
     where: expect.stringContaining('muster.yaml:') as unknown,
   }
   expect((await site.configuring.apply({ dryRun: false })).plan.settings).toEqual([changed])
-  await site.configuring.rollback({ dryRun: false })
+  await site.undo?.('web has failed')
+  expect(site.serverMs).toBe(30_000)
   expect((await site.configuring.plan()).settings).toEqual([changed])
-  const again = await site.start() // nothing but what is on disk tells by now
-  expect((await again.configuring.plan()).settings).toEqual([changed])
-  await again.configuring.apply({ dryRun: false })
-  expect(again.orders.at(-1)?.causes.at(-1)?.configuration).toContain(path)
-  expect((await again.configuring.plan()).settings).toEqual([])
+  await site.configuring.apply({ dryRun: false })
+  expect(site.orders.at(-1)?.causes.at(-1)?.configuration).toContain(path)
+  expect((await site.configuring.plan()).settings).toEqual([])
 })
 
-test('during a rollback, changed files still change the services, but not the balancer', async () => {
+test('new routes of containers apply neither edited files nor a change that was rolled back', async () => {
   const site = await new Site().start()
-  const { balancer } = site.written
-  if (balancer === undefined) throw new Error('no balancer')
-  await site.generations.record(balancer, 'start')
-  site.written = siteWith('12s')
-  await site.configuring.apply({ dryRun: false })
-  await site.configuring.rollback({ dryRun: false })
-  const before = site.taken
-  await site.configuring.apply({ user: 'watch', dryRun: false })
-  expect([site.taken - before, site.generations.rolledBackTo?.number]).toEqual([1, 1])
-  await site.configuring.apply({ dryRun: false })
-  expect(site.generations.rolledBackTo).toBeUndefined()
-})
-
-test('new routes of containers apply neither edited files nor end a rollback', async () => {
-  const site = await new Site().start()
-  const { configuring, generations } = site
-  await configuring.apply({ dryRun: false })
+  const { configuring } = site
   site.written = siteWith('20s')
   await configuring.applyAgain('labels', 'labels of containers')
   expect(site.serverMs).toBe(30_000)
   await configuring.apply({ dryRun: false })
-  await configuring.rollback({ dryRun: false })
+  await site.undo?.('web has failed')
   await configuring.applyAgain('labels', 'labels of containers')
   expect(site.serverMs).toBe(30_000)
-  expect(generations.rolledBackTo?.number).toBe(1)
 })

@@ -1,13 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Layer } from '../../replicas/applications/index.ts'
 import type { Certificates } from '../../balancer/acme/index.ts'
-import {
-  type ApplyReport,
-  type GenerationReport,
-  type HealthReport,
-  type PlanReport,
-  RefusedError,
-} from '../../cluster/api/index.ts'
+import { type ApplyReport, type PlanReport, RefusedError } from '../../cluster/api/index.ts'
 import { hasCode, JobQueue, messageOf, MusterError } from '../../base/tools/index.ts'
 import { type RaisedAlert, reasonFields } from '../../operator/diagnostics/index.ts'
 import type { Order, Preview, Receipt } from '../../balancer/haproxy/index.ts'
@@ -16,26 +10,13 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import type { SettingsWithTemplate } from '../balancer/balancer-config.ts'
 import type { Balancing } from '../balancer/balancing.ts'
 import { acmeHosts } from '../certificates/start-certificates.ts'
-import {
-  type AgentConfig,
-  ConfigError,
-  type Layers,
-  settingChanges,
-  withoutDefaults,
-} from '../../config/index.ts'
+import { type AgentConfig, ConfigError, type Layers, settingChanges } from '../../config/index.ts'
 import { deployTags } from '../../cluster/tags/tags.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { type EventHandlers, parseHandler } from '../../gossip/handlers/index.ts'
 import { type Overrides, scaledNamesIn } from '../../replicas/autoscaler/index.ts'
 import type { HostServices } from '../services/services.ts'
-import type { Generations } from './generations.ts'
 import { keyAlerts, restartKeys, tagsAfterReload, withCurrentRole } from './reload.ts'
-import type { Generation } from './stored-generation.ts'
-
-/** The command needs a balancer, but this node has none. Nothing was changed. */
-class NoBalancerError extends MusterError {
-  readonly code = 'AGENT_NOT_CONFIGURABLE'
-}
 
 interface ApplyQuery {
   readonly user?: string | undefined
@@ -61,7 +42,6 @@ interface ConfiguringDeps {
   readonly saveFiles: (config: AgentConfig) => Promise<void>
   readonly balancing: Balancing | undefined
   readonly certificates?: Certificates | undefined
-  readonly generations: Generations
   readonly eventLog: Pick<EventLog, 'append'>
   readonly services: HostServices
   readonly handlers: EventHandlers
@@ -75,7 +55,7 @@ interface ConfiguringDeps {
 /** The configuration to which a failed `apply` returns. */
 interface Fallback {
   readonly config: AgentConfig
-  readonly generation: Generation | undefined
+  readonly balancer: SettingsWithTemplate | undefined
 }
 
 const EMPTY_BALANCER_PLAN = {
@@ -89,7 +69,7 @@ const EMPTY_BALANCER_PLAN = {
 const SETTINGS_IN_RECEIPT_MAX = 32
 const LONGEST_NUMBER = 9_999_999_999
 
-/** Owns the configuration in force. Applies the files, or returns to an earlier configuration. */
+/** Owns the configuration in force. Applies the files, and rolls a failed change back. */
 export class Configuring {
   readonly #deps: ConfiguringDeps
   /** The configuration at the agent's start. Some settings keep these values until a restart. */
@@ -142,10 +122,10 @@ export class Configuring {
    * @throws ConfigError, TagsTooLargeError, RefusedError, the errors of `Balancing.apply`
    */
   setLayer(application: string, layer: Layer | undefined, actor: string): Promise<void> {
-    const { services, generations } = this.#deps
+    const { services } = this.#deps
     return this.#queue.run(async () => {
-      // Its undo would bring the former release back.
-      if (services.isOnTrial) throw new RefusedError('a muster apply on this host has not ended yet')
+      // Its automatic rollback would bring the former release back.
+      if (services.mayRollBack) throw new RefusedError('a muster apply on this host has not ended yet')
       const all = this.withLayer(application, layer)
       // `muster restart` may have read a newer `env_file` of another service.
       const others = services.wanted.filter(spec => spec.application !== application)
@@ -157,8 +137,6 @@ export class Configuring {
       if (balancer && !isDeepStrictEqual([balancer, next.acme], [before, acme])) {
         const causes = [{ what: 'muster deploy', configuration: application }]
         await this.#applyBalancer({ settings: balancer }, next, { actor, causes })
-        // A rollback to an earlier generation would take the pools of the running release away.
-        await generations.record(balancer, actor, 1)
       }
       await this.#applyOthers(next)
     })
@@ -184,135 +162,47 @@ export class Configuring {
    */
   async apply(query: ApplyQuery, readConfig = () => this.readFiles()): Promise<ApplyReport> {
     if (query.dryRun) return { plan: await this.plan(), isApplied: false }
-    const { balancing, generations, services } = this.#deps
-    return this.#change(query, 'apply', async actor => {
+    const { balancing, services } = this.#deps
+    return this.#change(query, async actor => {
       const next = readConfig() // `#change` records a ConfigError in the event log
       services.assertApplicable(next.services, this.#tagsAfter(next)) // before HAProxy changes
       // A configuration whose instances are not ready yet is nothing to return to.
-      const fallback = (services.isOnTrial ? this.#fallback : undefined) ?? {
+      const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
         config: { ...this.#inForce, services: services.wanted },
-        generation: generations.current(),
+        balancer: balancing?.applied,
       }
-      const { balancer } = next
-      const keepsRollback =
-        actor === 'watch' && balancer && (await generations.isUnchangedSinceRollback(balancer))
-      const nextBalancer = keepsRollback ? generations.rolledBackTo : balancerSettingsIn(next)
+      const nextBalancer = balancerSettingsIn(next)
       // Ignores errors, because `balancing.apply` throws them below.
       const balancerPlan = await this.#planBalancer(nextBalancer).catch(() => undefined)
       const plan = this.#planFor(next, balancerPlan)
-      const changes = keepsRollback
-        ? []
-        : plan.settings.filter(({ path }) => path.startsWith('balancer.'))
+      const changes = plan.settings.filter(({ path }) => path.startsWith('balancer.'))
       const causes = [{ what: actor }, ...changes.slice(0, SETTINGS_IN_RECEIPT_MAX).map(causeOf)]
       const { plan: expected, reload } = query
-      let receipt: Receipt | undefined
-      if (nextBalancer && balancing) {
-        receipt = await this.#applyBalancer(nextBalancer, next, { actor, causes, expected, reload })
-        if (!keepsRollback) await generations.record(nextBalancer.settings, actor)
-      }
+      const receipt =
+        nextBalancer &&
+        balancing &&
+        (await this.#applyBalancer(nextBalancer, next, { actor, causes, expected, reload }))
       this.#fallback = { ...fallback }
       await this.#applyOthers(next, this.#undoTo(this.#fallback, actor))
-      const isApplied = ({ path }: { path: string }) => !keepsRollback || !path.startsWith('balancer.')
-      return reportOf({ ...plan, settings: plan.settings.filter(isApplied) }, receipt)
+      return reportOf(plan, receipt)
     })
   }
 
   /**
    * Applies the balancer's current configuration again, because label routes or a certificate have
-   * changed. Does not read `muster.yaml`. A rollback stays in force.
+   * changed. Reads neither `muster.yaml` nor the template.
    * @param what the cause, for the receipt
    * @throws the errors of `Balancing.apply`
    */
   async applyAgain(actor: string, what: string): Promise<void> {
-    const { balancing, generations } = this.#deps
+    const { balancing } = this.#deps
     await this.#queue.run(async () => {
-      const inForce = generations.current()
-      if (balancing === undefined || inForce === undefined) return
-      await balancing.apply(inForce, { actor, causes: [{ what }] })
-    })
-  }
-
-  /**
-   * Returns the balancer to an earlier configuration. Default: the previous configuration.
-   * @param assertWanted is called after all earlier changes have ended. It can throw to cancel the
-   *   rollback
-   * @throws NoGenerationError, the errors of `Balancing.apply`
-   */
-  async rollback(
-    query: ApplyQuery & { readonly to?: number | undefined },
-    assertWanted?: () => void,
-  ): Promise<ApplyReport> {
-    const { generations, balancing } = this.#deps
-    if (balancing === undefined)
-      throw new NoBalancerError(
-        'a rollback returns to an earlier configuration of the balancer, and this node has none. To go back to an earlier version of a service, put it in place and run: muster restart SERVICE',
-      )
-    const target = generations.find(query.to)
-    const balancerPlan = await balancing.plan(target)
-    const plan = { ...balancerPlan, settings: [], services: [], restart: [], generation: target.number }
-    if (query.dryRun) return { plan, isApplied: false }
-    return this.#change(query, `rollback to generation ${target.number}`, async actor => {
-      assertWanted?.()
-      const causes = [{ what: 'muster rollback', configuration: `generation ${target.number}` }]
-      const receipt = await this.#applyBalancer(target, this.#inForce, { actor, causes })
-      await generations.rollBackTo(target, this.#configInFiles().balancer)
-      return reportOf(plan, receipt)
-    })
-  }
-
-  /** Returns the change that `undo` can roll back. */
-  lastApply(): HealthReport['lastApply'] {
-    const last = this.#deps.generations.undoable()
-    return last && { generation: last.number, atMs: last.atMs, who: last.actor }
-  }
-
-  /**
-   * Rolls back the last change. The answer contains no plan, because HAProxy's file can contain
-   * secrets.
-   * @throws RefusedError if `generation` is not the one that `lastApply` returns, or if the rollback
-   *   fails
-   */
-  async undo(generation: number, user: string | undefined): Promise<{ generation: number }> {
-    const assertIsLast = () => {
-      if (generation !== this.lastApply()?.generation)
-        throw new RefusedError(
-          `generation ${generation} is not the last change, is older than a day, or is rolled back already. Nothing was changed. To choose one, run: muster rollback --list`,
-        )
-    }
-    assertIsLast()
-    const { number } = this.#deps.generations.find(undefined)
-    await this.rollback({ to: number, user, dryRun: false }, assertIsLast).catch((cause: unknown) => {
-      if (cause instanceof RefusedError) throw cause
-      // HAProxy's words can quote its file.
-      throw new RefusedError(
-        'the rollback has failed. To see why, run on this balancer: muster rollback',
-      )
-    })
-    return { generation: number }
-  }
-
-  /** Lists the configurations for `rollback`, the oldest first. */
-  generations(): GenerationReport[] {
-    const { generations } = this.#deps
-    const current = generations.current()
-    return generations.all().map(generation => {
-      const { number, atMs, actor, digest } = generation
-      return {
-        number,
-        at: new Date(atMs).toISOString(),
-        actor,
-        digest,
-        isCurrent: generation === current,
-      }
+      await balancing?.apply(balancing.applied, { actor, causes: [{ what }] })
     })
   }
 
   alerts(): RaisedAlert[] {
-    const { rolledBackTo } = this.#deps.generations
-    return [
-      ...(this.#lastProblem === undefined ? [] : [this.#lastProblem]),
-      ...(rolledBackTo ? [{ code: 'rolled-back', generation: rolledBackTo.number } as const] : []),
-    ]
+    return this.#lastProblem === undefined ? [] : [this.#lastProblem]
   }
 
   /**
@@ -361,24 +251,15 @@ export class Configuring {
     return receipt
   }
 
-  #configInFiles(): AgentConfig {
-    try {
-      return this.readFiles()
-    } catch {
-      return this.#inForce
-    }
-  }
-
   async #planBalancer(next: SettingsWithTemplate | undefined): Promise<Preview | undefined> {
     return next && (await this.#deps.balancing?.plan(next))
   }
 
   #planFor(next: AgentConfig, balancerPlan: Preview | undefined): PlanReport {
-    const { generations, services } = this.#deps
     return {
       ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
-      settings: settingChanges(userSettingsInForce(this.#inForce, generations.rolledBackTo), next),
-      ...services.preview(next.services),
+      settings: settingChanges(this.#inForce.origin.settings, next),
+      ...this.#deps.services.preview(next.services),
       restart: restartKeys(this.#atStart, next),
     }
   }
@@ -388,17 +269,14 @@ export class Configuring {
    * another `apply` has followed meanwhile. It never rejects.
    */
   #undoTo(fallback: Fallback, actor: string): (reason: string) => Promise<void> {
-    const { generations, eventLog } = this.#deps
-    const { config, generation } = fallback
+    const { balancing, eventLog } = this.#deps
+    const { config, balancer } = fallback
     const undo = async (reason: string) => {
       if (this.#fallback !== fallback) return
-      const { balancer: inFiles } = this.#inForce
       this.#lastProblem = { code: 'config-invalid', message: reason }
       await this.#applyOthers(config)
-      if (generation !== undefined && generation !== generations.current()) {
-        await this.#applyBalancer(generation, config, { actor, causes: [{ what: 'a failed apply' }] })
-        await generations.rollBackTo(generation, inFiles)
-      }
+      if (balancer !== undefined && !isDeepStrictEqual(balancer, balancing?.applied))
+        await this.#applyBalancer(balancer, config, { actor, causes: [{ what: 'a failed apply' }] })
       eventLog.append({ kind: 'command', actor, command: 'apply', outcome: `undone: ${reason}` })
     }
     return reason =>
@@ -438,7 +316,6 @@ export class Configuring {
    */
   async #change(
     query: ApplyQuery,
-    command: string,
     makeChange: (actor: string) => Promise<ApplyReport>,
   ): Promise<ApplyReport> {
     const { eventLog } = this.#deps
@@ -450,13 +327,25 @@ export class Configuring {
         return made
       })
       const settings = settingsInForceBy(report.plan)
-      eventLog.append({ kind: 'command', actor, command, outcome: outcomeOf(report), settings })
+      eventLog.append({
+        kind: 'command',
+        actor,
+        command: 'apply',
+        outcome: outcomeOf(report),
+        settings,
+      })
       return report
     } catch (failure) {
       const refusal = messageWithoutExcerpts(failure)
       if (!(failure instanceof RefusedError) && needsAlert(failure, actor))
         this.#lastProblem = { code: alertCodeOf(failure), message: refusal }
-      eventLog.append({ kind: 'command', actor, command, outcome: `refused: ${refusal}`, refusal })
+      eventLog.append({
+        kind: 'command',
+        actor,
+        command: 'apply',
+        outcome: `refused: ${refusal}`,
+        refusal,
+      })
       throw failure
     }
   }
@@ -486,16 +375,6 @@ function needsAlert(failure: unknown, actor: string): boolean {
 function alertCodeOf(failure: unknown): BalancerProblem['code'] {
   const { code } = problemOf(failure)
   return code === 'template' || code === 'config-refused' ? code : 'config-invalid'
-}
-
-/**
- * Returns the settings as the user has written them. During a rollback, the section `balancer` comes
- * from the generation `rolledBackTo`.
- */
-function userSettingsInForce({ origin }: AgentConfig, rolledBackTo: Generation | undefined): object {
-  if (rolledBackTo === undefined) return origin.settings
-  const { settings } = rolledBackTo
-  return { ...origin.settings, balancer: withoutDefaults(settings, settings.source) }
 }
 
 /** Returns the error message without lines of the files, because they may contain secrets. */

@@ -8,8 +8,20 @@ import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.t
 /** The balancer's settings, with the text of the user's template. */
 export interface SettingsWithTemplate {
   readonly settings: CompleteBalancerSettings
-  /** The text of the template, as stored for a rollback. If undefined, the template's file is read. */
+  /** The text of the template. If undefined, the template's file is read. */
   readonly template?: string | undefined
+}
+
+/** Adds the text of the user's template, unless it is there already. @throws TemplateError */
+export async function withTemplateText(given: SettingsWithTemplate): Promise<SettingsWithTemplate> {
+  const { settings, template } = given
+  if (template !== undefined || isBuiltIn(settings.template)) return given
+  const { readTemplate } = await import('../../balancer/haproxy/index.ts')
+  return { settings, template: await readTemplate(settings.template) }
+}
+
+function isBuiltIn(template: string): template is 'slots' | 'named' {
+  return template === 'slots' || template === 'named'
 }
 
 /**
@@ -27,13 +39,12 @@ export function balancerConfigOf(
   ip: string,
 ): BalancerConfig {
   const { template: nameOrPath, config: configPath } = settings
-  const isBuiltIn = nameOrPath === 'slots' || nameOrPath === 'named'
   const files = new CertificateFiles(state_dir)
   const certificates = new Map(acmeHosts(settings).map(host => [host, files.pemPath(host)]))
   return {
     ...settings,
     acme: { certificates, accountMap: files.accountMap },
-    template: isBuiltIn ? nameOrPath : { path: nameOrPath, source: templateText },
+    template: isBuiltIn(nameOrPath) ? nameOrPath : { path: nameOrPath, source: templateText },
     sharesAddress: settings.address.length > 0,
     dashboardHost: dashboard.host,
     configPath,

@@ -32,7 +32,12 @@ import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { AllowedMembers } from '../../replicas/scheduler/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
-import { balancerConfigOf, type SettingsWithTemplate, writePlaceholders } from './balancer-config.ts'
+import {
+  balancerConfigOf,
+  type SettingsWithTemplate,
+  withTemplateText,
+  writePlaceholders,
+} from './balancer-config.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { AccessLogReader, Metrics } from '../../balancer/metrics/index.ts'
 import { haproxyProcessOf } from './haproxy-process.ts'
@@ -77,12 +82,19 @@ export class Balancing implements BalancerForDrains {
   readonly #deps: BalancingDeps
   readonly #config: AgentConfig
   readonly #routes: LabelRoutes<CompleteBalancerSettings>
+  #applied: SettingsWithTemplate
   #invalidTagCount = 0
   /** The members whose servers leave, unless the member is in the ring. */
   #expelled: readonly string[] = []
 
-  constructor(config: AgentConfig, routes: LabelRoutes<CompleteBalancerSettings>, deps: BalancingDeps) {
+  constructor(
+    config: AgentConfig,
+    initial: SettingsWithTemplate,
+    routes: LabelRoutes<CompleteBalancerSettings>,
+    deps: BalancingDeps,
+  ) {
     this.#config = config
+    this.#applied = initial
     this.#routes = routes
     this.#deps = deps
     this.#settingsChanges = new Listeners('settings', deps.log)
@@ -92,6 +104,11 @@ export class Balancing implements BalancerForDrains {
     this.longSessions = deps.longSessions
     this.serverStatistics = deps.serverStatistics
     this.drains = new BalancerDrains(this, { ...deps, serf: deps.allowed })
+  }
+
+  /** The last settings that were applied, without label routes. The template has the text that it had then. */
+  get applied(): SettingsWithTemplate {
+    return this.#applied
   }
 
   /**
@@ -201,18 +218,19 @@ export class Balancing implements BalancerForDrains {
   }
 
   /**
-   * Applies a configuration. Reads the template file again, unless `next` contains its text. If HAProxy
+   * Applies a configuration. Reads the template file again, unless `given` contains its text. If HAProxy
    * refuses some label routes, applies the configuration without these routes.
    * @param access the new section `providers`. If undefined, the section stays unchanged
    * @returns undefined if nothing had to be done
    * @throws the errors of `Balancer.apply`. Then the previous configuration stays in force
    */
   async apply(
-    next: SettingsWithTemplate,
+    given: SettingsWithTemplate,
     order: Order,
     access?: ProviderSettings,
   ): Promise<Receipt | undefined> {
     const { balancer, providers } = this.#deps
+    const next = await withTemplateText(given)
     const putInForce = (plan: RoutePlan<CompleteBalancerSettings>) =>
       this.#routes.putInForce(plan, settings => balancer.apply(this.#configOf(next, settings), order))
     const plan = this.#routes.plan(next.settings)
@@ -222,6 +240,7 @@ export class Balancing implements BalancerForDrains {
       if (reduced === undefined) throw failure
       return await putInForce(reduced)
     })
+    this.#applied = next
     this.#settingsChanges.notify()
     const configured = providers.configure(this.settings(), access)
     this.updateServers() // at once, so that no member enters a new pool that is closed to the ring
@@ -241,10 +260,7 @@ export class Balancing implements BalancerForDrains {
     return this.balancer.plan(this.#configOf(next, settings))
   }
 
-  /**
-   * Returns the settings in force, including the label routes. They come from the files or from a
-   * rollback.
-   */
+  /** Returns the settings in force, including the label routes. */
   settings(): CompleteBalancerSettings {
     return this.#routes.inForce.settings
   }
@@ -365,7 +381,7 @@ export async function startBalancing(
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.endpointsOf(server)
   const longSessions = () => haproxy.longSessions(paths, clock)
-  const balancing = new Balancing(config, routes, {
+  const balancing = new Balancing(config, initial, routes, {
     clock,
     log,
     serf,

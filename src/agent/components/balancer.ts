@@ -1,11 +1,9 @@
-import { join } from 'node:path'
 import type { Certificates } from '../../balancer/acme/index.ts'
 import type { CertificateMessage } from '../../balancer/acme/sentences.ts'
 import { componentLog } from '../../base/tools/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
-import { Generations } from '../apply/generations.ts'
-import { checkBalancing } from '../balancer/balancer-config.ts'
+import { checkBalancing, withTemplateText } from '../balancer/balancer-config.ts'
 import { type Balancing, startBalancing } from '../balancer/balancing.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
 import { certificateAlerts, certificateMessages } from '../certificates/report.ts'
@@ -15,7 +13,6 @@ import type { HostContext, NodeContext } from './context.ts'
 
 /** The parts of a balancer. On other nodes, `balancing` and `certificates` are undefined. */
 export interface BalancerParts {
-  readonly generations: Generations
   readonly balancing: Balancing | undefined
   readonly certificates: Certificates | undefined
   readonly certificateMessages: () => readonly CertificateMessage[]
@@ -33,8 +30,7 @@ export async function startBalancer(
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
   const { dashboard, docker, providers } = parts
-  const generations = new Generations(join(config.state_dir, 'generations'), node)
-  const inForce = config.balancer && (await generations.load(config.balancer))
+  const inForce = config.balancer && (await withTemplateText({ settings: config.balancer }))
   const certificates = inForce && (await startCertificates(config, inForce.settings, node, scope))
   const balancing =
     inForce &&
@@ -42,8 +38,6 @@ export async function startBalancer(
     (await startBalancing(config, inForce, { ...node, docker, providers }, scope, signal))
   if (balancing !== undefined) await dashboard.listenForHaproxy()
   await balancing?.metrics.start(scope)
-  // Not while a rollback is in force, because `record` would end it.
-  if (config.balancer && !generations.rolledBackTo) await generations.record(config.balancer, 'start')
   const reportDeps = {
     clock,
     serf,
@@ -62,7 +56,6 @@ export async function startBalancer(
     stop: how => balancing?.balancer.stop({ keepHaproxy: how === 'handover' }),
   })
   return {
-    generations,
     balancing,
     certificates,
     certificateMessages: () => certificateMessages(reportDeps),

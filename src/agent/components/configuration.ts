@@ -9,7 +9,7 @@ import type { Shipping } from './shipping.ts'
 import { startWatching } from '../apply/watching.ts'
 
 /**
- * Lets operators plan, apply and roll back a configuration.
+ * Lets operators plan and apply a configuration.
  * @param loaded the configuration as it was read from the files. A copy is saved, which a later agent
  *   uses if the files are broken
  */
@@ -31,10 +31,6 @@ export async function manageConfiguration(
       'GET /v1/plan': () => configuring.plan(),
       'POST /v1/apply': ({ 'dry-run': dryRun = false, ...query }) =>
         configuring.apply({ ...query, dryRun }),
-      'POST /v1/rollback': ({ 'dry-run': dryRun = false, ...query }) =>
-        configuring.rollback({ ...query, dryRun }),
-      'DELETE /v1/apply': ({ generation, user }) => configuring.undo(generation, user),
-      'GET /v1/generations': () => ({ generations: configuring.generations() }),
     },
     alerts: () => configuring.alerts(),
   })

@@ -141,7 +141,6 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
       )
       return releases.length === 0 ? undefined : releases
     },
-    lastApply: () => configuring.lastApply(),
   })
   components.add({
     api: {

@@ -2,7 +2,7 @@ import { otherBalancers } from '../../cluster/tags/index.ts'
 import { differingSettings, ownSharedSettings, readSharedSettings } from '../../config/index.ts'
 import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
-import type { Generations } from '../apply/generations.ts'
+import type { Balancing } from '../balancer/balancing.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -23,12 +23,12 @@ const BALANCERS_ASKED_MAX = 16
  */
 export function shareSettings(
   { serf, peers, components }: NodeContext,
-  { generations, configuring }: { generations: Generations; configuring: Configuring },
+  { balancing, configuring }: { balancing: Balancing | undefined; configuring: Configuring },
 ): () => Promise<RaisedAlert[]> {
   const { balancer } = configuring.inForce
   if (balancer === undefined) return async () => []
   const answer = () =>
-    ownSharedSettings(configuring.inForce, generations.current() ?? { settings: balancer })
+    ownSharedSettings(configuring.inForce, balancing?.applied ?? { settings: balancer })
   components.add({ api: { 'GET /v1/balancer-settings': answer } })
 
   const ask = async (name: string) =>

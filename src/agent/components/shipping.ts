@@ -63,7 +63,7 @@ export class Shipping {
     return this.#shipper?.status().filter(({ sink }) => sink in this.#settings.log.ship) ?? []
   }
 
-  /** Changes some of the settings. A rollback, for example, changes only those of the balancer. */
+  /** Changes some of the settings. */
   async configure(changes: Partial<Settings>): Promise<void> {
     this.#settings = { ...this.#settings, ...changes }
     const settings = { ...this.#settings.log, accessLog: accessLogTarget(this.#settings) }

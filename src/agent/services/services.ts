@@ -25,7 +25,7 @@ import {
   envFileChanges,
   rolloutOf,
   Restarts,
-  Trial,
+  AutomaticRollback,
   withCurrentEnvFiles,
 } from '../../replicas/deploy/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
@@ -150,10 +150,10 @@ export class HostServices {
   }
   readonly #restarts: Restarts
   /**
-   * The `Trial` of the last change that replaced working services. It undoes that change if a new
+   * The automatic rollback of the last change that replaced working services. It undoes that change if a new
    * instance fails.
    */
-  #trial: Trial | undefined
+  #rollback: AutomaticRollback | undefined
   /** The time at which all drains must end. Undefined until the agent begins to stop. */
   #drainsEndAtMs: number | undefined
 
@@ -228,7 +228,7 @@ export class HostServices {
     undo?: (reason: string) => Promise<void>,
   ): void {
     this.assertApplicable(next, ownTags)
-    if (undo !== undefined) this.#beginTrial(next, undo)
+    if (undo !== undefined) this.#watchChange(next, undo)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.preview('configuration', next)
@@ -241,8 +241,8 @@ export class HostServices {
   }
 
   /** True while the last change can still be undone. */
-  get isOnTrial(): boolean {
-    return this.#trial?.isRunning === true
+  get mayRollBack(): boolean {
+    return this.#rollback?.isWatching === true
   }
 
   /**
@@ -253,21 +253,21 @@ export class HostServices {
     return this.#deps.supervisor.wanted('configuration')
   }
 
-  #beginTrial(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
+  #watchChange(next: readonly ServiceSpec[], undo: (reason: string) => Promise<void>): void {
     const { supervisor, clock } = this.#deps
     const changed = supervisor.preview('configuration', next).map(({ name }) => name)
     const instancesOf = (names: readonly string[]) =>
       supervisor
         .services()
         .filter(({ name, spec }) => names.includes(name) || names.includes(spec.replicaOf ?? name))
-    const hasWorked = this.isOnTrial || instancesOf(changed).some(({ state }) => state === 'ready')
-    const unproven = [...changed, ...(this.#trial?.isRunning ? this.#trial.services : [])]
+    const hasWorked = this.mayRollBack || instancesOf(changed).some(({ state }) => state === 'ready')
+    const unproven = [...changed, ...(this.#rollback?.isWatching ? this.#rollback.services : [])]
     const names = next.map(({ name }) => name).filter(name => unproven.includes(name))
-    this.#trial?.end()
+    this.#rollback?.end()
     const rollout = (service: string) => this.#rolloutNow(service)
     const hasOutdated = () => instancesOf(names).some(({ difference }) => difference === 'changed')
-    this.#trial = hasWorked
-      ? new Trial(names, { clock, rolloutOf: rollout, hasOutdated, undo })
+    this.#rollback = hasWorked
+      ? new AutomaticRollback(names, { clock, rolloutOf: rollout, hasOutdated, undo })
       : undefined
   }
 
@@ -308,7 +308,7 @@ export class HostServices {
     this.#readEnvFiles(service)
     eventLog.append({ kind: 'command', actor, command: shell`restart ${service}`, outcome: 'begun' })
     this.#forgetDrains()
-    if (!this.isOnTrial) this.#trial = undefined // its failure is not that of this restart
+    if (!this.mayRollBack) this.#rollback = undefined // its failure is not that of this restart
     for (const name of names) supervisor.restart(name) // one after the other
     const spec = this.#specOf(service)
     if (spec !== undefined) this.#restarts.restart(spec)
@@ -351,8 +351,8 @@ export class HostServices {
    * @throws NotFoundError
    */
   rollout(service: string): Promise<RolloutReport> {
-    return this.#trial?.services.includes(service)
-      ? this.#trial.rollout(service)
+    return this.#rollback?.services.includes(service)
+      ? this.#rollback.rollout(service)
       : this.#rolloutNow(service)
   }
 
@@ -444,7 +444,7 @@ export class HostServices {
     readonly drainMsMax?: number | undefined
     readonly sinceMs?: number
   }): Promise<void> {
-    this.#trial?.end()
+    this.#rollback?.end()
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const budgetWaitMs = Math.max(
       0,

@@ -59,3 +59,4 @@ export { checkConfig, checkFile, findHaproxy, findWorkerUser } from './drivers/h
 export { assertStartable, filesOf, haproxySpec, startBalancer } from './start.ts'
 export type { RemainingRequests } from './runtime/remaining-requests.ts'
 export type { HaproxySpec, HaproxyProcess } from './drivers/supervised-process.ts'
+export { readTemplate } from './drivers/files.ts'

@@ -62,7 +62,7 @@ export interface ReceiptCause {
   readonly what: string
   readonly member?: string
   readonly seenBy?: string
-  /** The setting that has changed, or the configuration generation that the operator rolled back to. */
+  /** The setting that has changed, or the application that was deployed. */
   readonly configuration?: string
 }
 

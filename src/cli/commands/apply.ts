@@ -1,11 +1,10 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { waitForCertificates } from '../client/certificate-wait.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { DIFF_OPTION } from '../options/plan-options.ts'
 import { userName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
-import { hasBalancer, type PlanTextOptions, printResult } from '../output/plan-text.ts'
+import { hasBalancer, printResult } from '../output/plan-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { waitAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
@@ -13,7 +12,6 @@ import { printable } from '../output/table.ts'
 
 export const command: CommandSpec = {
   options: [
-    DIFF_OPTION,
     option('--plan <ID>', 'apply only if the plan still has this id'),
     option('--reload', 'reload HAProxy even if nothing differs, for example after its upgrade'),
     option('--no-wait', 'do not wait until changed services are ready'),
@@ -26,7 +24,7 @@ export const command: CommandSpec = {
 /** Matches the paths of the settings that can change where a pool gets its list of servers. */
 const FROM_SETTING = /^balancer(\.pools(\.[^.]+(\.from(\..*)?)?)?)?$|^providers\b/
 
-interface ApplyOptions extends ApiOptions, PlanTextOptions {
+interface ApplyOptions extends ApiOptions {
   readonly plan?: string
   readonly reload?: boolean
   /** False with `--no-wait`. */
@@ -41,7 +39,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
     )
   const query = { user: userName(), reload: options.reload, plan: options.plan }
   const result = await apiRequest(socketOf(options), 'POST /v1/apply', query)
-  await printResult(result, options)
+  printResult(result, options)
   const { newInstances = [] } = result.plan
   if (!result.isApplied || options.wait === false) return
   if (newInstances.length > 0) await waitAndReport({ ...options, output: 'text' }, newInstances)

@@ -1,6 +1,5 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
-import { DIFF_OPTION } from '../options/plan-options.ts'
 import { EXIT } from '../output/exit.ts'
 import { formatOf, printJson } from '../output/output.ts'
 import { type PlanTextOptions, printPlan } from '../output/plan-text.ts'
@@ -8,7 +7,7 @@ import { type CommandSpec, option } from '../options/command-spec.ts'
 
 export const command: CommandSpec = {
   options: [
-    DIFF_OPTION,
+    option('--diff', "also show how HAProxy's file changes, like diff -u"),
     option('--detailed-exitcode', 'exit status 6 if there is something to change'),
   ],
   notes:

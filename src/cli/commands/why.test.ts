@@ -20,10 +20,10 @@ const REPORT: WhyReport = {
       subject: 'web-2',
     },
     {
-      code: 'rolled-back',
+      code: 'set-by-hand',
       level: 'intended',
-      sentence: 'lb-1 serves generation 1',
-      subject: 'lb-1',
+      sentence: 'web is set to 3 replicas by hand',
+      subject: 'web',
     },
   ],
   evidence: [
@@ -53,7 +53,7 @@ test('why prints the most important alert first, then the others, the evidence a
   expect(lines.slice(2, 5)).toEqual([
     'and also:',
     '  - its agent gives no answer',
-    '  + lb-1 serves generation 1',
+    '  + web is set to 3 replicas by hand',
   ])
   expect(lines.slice(6, 12)).toEqual([
     'haproxy: web/web-2, as lb-1 sees it',

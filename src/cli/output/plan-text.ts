@@ -1,6 +1,5 @@
-/** The output of `plan`, `apply` and `rollback`. */
+/** The output of `plan` and `apply`. */
 import type { ApplyReport, PlanReport } from '../../cluster/api/index.ts'
-import { EXIT } from './exit.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage, usesColour } from './output.ts'
 import { formatTable, printable, printableLines } from './table.ts'
 
@@ -15,12 +14,10 @@ export async function printPlan(plan: PlanReport, { diff }: PlanTextOptions): Pr
   if (diff === true && plan.before !== plan.after) print(`\n${await diffText(plan)}`)
 }
 
-/** Prints what was changed, or the plan if nothing was applied. A refused plan gives exit status 2. */
-export async function printResult(result: ApplyReport, options: PlanTextOptions) {
-  const { plan, isApplied, receipt } = result
-  if (!isApplied && plan.refusal !== undefined) process.exitCode = EXIT.usage
+/** Prints what was changed. */
+export function printResult(result: ApplyReport, options: OutputOptions): void {
+  const { plan, receipt } = result
   if (formatOf(options) === 'json') return printJson(result)
-  if (!isApplied) return printPlan(plan, options)
   if (plan.restart.length > 0) printMessage(restartText(plan.restart))
   if (plan.services.length > 0)
     printMessage(printable(`services of this host: ${plan.services.join('; ')}`))

@@ -556,35 +556,6 @@ export const ROUTES = {
     }),
     answer: 'ApplyReport',
   },
-  'DELETE /v1/apply': {
-    summary:
-      "Rolls back the last change of this balancer's configuration, within a day. Goes back one generation only, and shows no plan.",
-    rights: ['socket', 'operator'],
-    query: z.object({
-      generation: params.wholeNumber().describe('The number of the generation in force.'),
-      user,
-    }),
-    answer: 'RolledBack',
-    audit: { command: ['rollback'], handlerRecords: 'begun' },
-  },
-  'POST /v1/rollback': {
-    summary: 'Returns to an earlier configuration of the balancer.',
-    rights: ['socket'],
-    query: z.object({
-      to: params
-        .wholeNumber()
-        .optional()
-        .describe('The number of a generation. Default: the previous one.'),
-      'dry-run': dryRun,
-      user,
-    }),
-    answer: 'ApplyReport',
-  },
-  'GET /v1/generations': {
-    summary: 'Lists the configurations for a rollback, the oldest first.',
-    rights: ['socket'],
-    answer: 'GenerationList',
-  },
   'POST /v1/handover': {
     summary: 'Ends the agent, so that a new one can take over. Services and HAProxy keep running.',
     rights: ['socket'],

@@ -110,7 +110,6 @@ const FOR_VIEWERS = [
 const ACTIONS_OF_OPERATORS = [
   'POST /v1/move-address',
   'DELETE /v1/deploy',
-  'DELETE /v1/apply',
   'DELETE /v1/drain',
   'DELETE /v1/scale',
   'POST /v1/drain',
@@ -165,7 +164,7 @@ test('the unix socket answers all requests, except a login and those for other b
   ])
 })
 
-test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart, scale and roll back', async () => {
+test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
   expect(await allowedWithKey()).toEqual([])
   expect(await allowedWithKey(await keyFor('metrics'))).toEqual(['GET /metrics'])
   expect(await allowedWithKey(await keyFor('traefik'))).toEqual(['GET /v1/traefik'])

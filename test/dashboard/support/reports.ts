@@ -176,7 +176,6 @@ const sites: HealthReport = {
   })),
   providers: [{ name: 'docker', state: 'ok', servers: 100, note: '' }],
   sharedAddresses: [{ ip: '10.0.0.50', active: ['lb-1'], moves: 0, balancers: [], notes: [] }],
-  lastApply: { generation: 4, atMs: NOW_MS - 600_000, who: 'bob' },
 }
 
 const bad = BAD_TEXT

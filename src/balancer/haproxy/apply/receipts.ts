@@ -10,7 +10,7 @@ export interface PassCause {
   readonly member?: string
   /** The node that saw the change. */
   readonly seenBy?: string
-  /** The setting that has changed. For a rollback, the restored generation, such as `generation 3`. */
+  /** The setting that has changed, or the application that was deployed. */
   readonly configuration?: string
 }
 

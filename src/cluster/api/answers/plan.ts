@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from './common.ts'
+import { boolean, type Infer, number, text, texts, Why } from './common.ts'
 
 export const SettingReport = z
   .object({
@@ -38,9 +38,6 @@ export const PlanReport = z
     services: texts.describe('Changes to the services of this host, one sentence for each.'),
     newInstances: texts.optional().describe('The names of the services that get a new instance.'),
     restart: texts.describe('Changed settings that need a restart of the agent.'),
-    generation: integer
-      .optional()
-      .describe('Only for a rollback: the number of the earlier configuration.'),
   })
   .describe('The changes that `apply` would make.')
 export type PlanReport = Infer<typeof PlanReport>
@@ -64,7 +61,7 @@ export const ReceiptReport = z
         seenBy: text.optional(),
         configuration: text
           .optional()
-          .describe('The changed setting, or the generation to which the operator went back.'),
+          .describe('The changed setting, or the application that was deployed.'),
       }),
     ),
     changes: z.array(
@@ -88,18 +85,3 @@ export const ApplyReport = z.object({
   receipt: ReceiptReport.optional().describe('Absent if HAProxy did not need to change.'),
 })
 export type ApplyReport = Infer<typeof ApplyReport>
-
-export const RolledBack = z.object({ generation: integer.describe('The one that is in force now.') })
-
-export const GenerationReport = z
-  .object({
-    number: integer,
-    at: isoTime,
-    actor: text,
-    digest: text.describe('Equal configurations have the same digest.'),
-    isCurrent: boolean,
-  })
-  .describe('A configuration of the balancer that is or was in force.')
-export type GenerationReport = Infer<typeof GenerationReport>
-
-export const GenerationList = z.object({ generations: z.array(GenerationReport) })

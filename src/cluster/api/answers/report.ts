@@ -241,10 +241,6 @@ export const HealthReport = z
       .array(ApplicationDeploy.extend({ application: text }))
       .optional()
       .describe('The complete release of each application that this balancer has.'),
-    lastApply: z
-      .object({ generation: integer, atMs: number, who: text })
-      .optional()
-      .describe('The change of the configuration that `DELETE /v1/apply` can roll back.'),
     changes: z
       .array(ReportChange)
       .describe(

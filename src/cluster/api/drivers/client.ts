@@ -7,8 +7,7 @@ import { answerOf } from './answer.ts'
 
 /** Time limit for an answer. The parameter `wait` of `/v1/events` must be shorter. */
 const ANSWER_MS_MAX = 10_000
-/** These endpoints answer when HAProxy has checked and loaded its file. On a busy host, that takes long. */
-const RELOADING: readonly string[] = ['POST /v1/apply', 'POST /v1/rollback']
+/** `POST /v1/apply` responds when HAProxy has checked and loaded its file. On a busy host, that takes long. */
 const RELOAD_MS_MAX = 60_000
 /** Maximum length of a path with parameters. The agent accepts 8 KiB, including headers. */
 const PATH_BYTES_MAX = 7_000
@@ -33,7 +32,7 @@ export async function apiRequest<E extends EndpointFor<'socket'>>(
   if (path.length > PATH_BYTES_MAX) {
     throw new ApiResponseError(414, 'the parameters are too long for the agent; nothing was sent')
   }
-  const timeout = RELOADING.includes(endpoint) ? RELOAD_MS_MAX : ANSWER_MS_MAX
+  const timeout = endpoint === 'POST /v1/apply' ? RELOAD_MS_MAX : ANSWER_MS_MAX
   const options = { socketPath, method, path, agent: false, timeout, signal }
   const answer = await answerOf(request(options), body).catch((cause: unknown) => {
     throw new AgentUnreachableError(socketPath, { cause })

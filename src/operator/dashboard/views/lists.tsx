@@ -1,10 +1,9 @@
 /** The lists of running jobs, of the last changes, of labels without effect, and of the routes. */
 import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
-import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { metricsOfPool, openSite, titleOf } from '../sites.ts'
-import { badClass, isFound, isLive, past, report, shownMinuteMs, wantedMs } from '../state.ts'
+import { badClass, isFound, past, report, shownMinuteMs, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
 import { Action } from './action.tsx'
 import { Mark } from './mark.tsx'
@@ -66,42 +65,19 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
       </ol>
       {more}
       <Releases />
-      <RollBack />
     </section>
   )
 }
 
 function Releases() {
   return (report.value?.releases ?? []).map(({ application, release, commit, user, atMs }) => (
-    <div class="last-apply" key={application}>
+    <div class="last-release" key={application}>
       <small>
         <b>{application}</b> has the release {release}
         {commit && `, commit ${commit}`}. {user} deployed it at {moment(atMs, true)}.
       </small>
     </div>
   ))
-}
-
-function RollBack() {
-  const { lastApply, node, balancers = [] } = report.value ?? {}
-  if (lastApply === undefined || !isLive.value || openSite.value) return null
-  const { generation, atMs, who } = lastApply
-  const others = balancers.length > 1 ? ' Other balancers keep theirs.' : ''
-  return (
-    <div class="last-apply">
-      <small>
-        {who} changed the settings of {node} at {moment(atMs, true)}.
-      </small>
-      <Action
-        key={generation}
-        label="Roll back"
-        command="muster rollback"
-        method="DELETE"
-        path={toRawRequest('DELETE /v1/apply', { generation }).path}
-        question={`${node} returns to its earlier balancer settings, until the next muster apply.${others} Services stay as they are.`}
-      />
-    </div>
-  )
 }
 
 /**

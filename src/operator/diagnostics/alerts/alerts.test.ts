@@ -45,7 +45,7 @@ const DIFFER = {
   paths: ['acme.email'],
   isSharing: false,
 } as const
-const BACK = { code: 'rolled-back', generation: 3 } as const
+const WARNING = { code: 'no-ring-key', address: '10.0.0.1:7946' } as const
 
 /** A situation: the alert that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
 type Situation = readonly [code: Code, level: Level, changes: Otherwise, named: readonly string[]]
@@ -479,7 +479,7 @@ const SITUATIONS: readonly Situation[] = [
   [
     'change-waits',
     'error',
-    raised(BACK, {
+    raised(WARNING, {
       code: 'change-waits',
       outdated: ['app'],
       unready: [{ name: 'api', reason: undefined }],
@@ -577,7 +577,6 @@ const SITUATIONS: readonly Situation[] = [
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'restored', agoMs: 1_000 }] }),
     ['restored'],
   ],
-  ['rolled-back', 'warning', raised(BACK), ['generation 3']],
   ['settings-differ', 'intended', raised(DIFFER), ['lb-2', 'acme.email']],
   ['settings-differ', 'error', raised({ ...DIFFER, isSharing: true }), ['a move']],
   ['alone', 'error', ring({ isAlone: true }), ['lb-1']],
@@ -788,10 +787,10 @@ test('a server that does not give the expected answer is not reported as frozen'
 
 test('the worst alert of a node comes first, and an unknown name has no alerts', () => {
   const facts = withFacts({
-    ...raised(BACK),
+    ...raised(WARNING),
     servers: [DOWN, { ...SERVER, name: 'web-3' }],
   })
-  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'rolled-back warning'])
+  expect(codesOf(alertsOf(facts))).toEqual(['check-fails error', 'no-ring-key warning'])
   expect(alertsOf({ ...FACTS, searchTerm: 'nobody', members: [], servers: [] })).toEqual([])
 })
 

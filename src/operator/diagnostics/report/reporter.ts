@@ -71,7 +71,6 @@ export interface ReporterDeps {
   }
   readonly deploys: () => readonly ReportJob[]
   readonly releases: () => HealthReport['releases']
-  readonly lastApply: () => HealthReport['lastApply']
 }
 
 /**
@@ -545,7 +544,6 @@ export class Reporter {
       refusals: parts.refusalsFor(facts),
       jobs: [...deploys(), ...parts.jobsFor(facts)],
       releases: this.#deps.releases(),
-      lastApply: this.#deps.lastApply(),
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }

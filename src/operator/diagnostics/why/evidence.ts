@@ -198,7 +198,7 @@ function detectionEvidence(node: string, report: Detection): WhyEvidence {
   return block('outlier', server ?? pool, node, { detector, pool, acts: toSentence(report) })
 }
 
-function balancerEvidence({ node, raised }: Facts, balancer: BalancerFacts): WhyEvidence {
+function balancerEvidence({ node }: Facts, balancer: BalancerFacts): WhyEvidence {
   const { version, haproxy, pid, reloads, problem, drifts, missingSettings } = balancer
   return block('balancer', 'haproxy', node, {
     version,
@@ -206,7 +206,6 @@ function balancerEvidence({ node, raised }: Facts, balancer: BalancerFacts): Why
     pid,
     reloads,
     problem: problem?.message,
-    generation: raised.find(alert => alert.code === 'rolled-back')?.generation,
     changedByHand: drifts.map(drift => `${drift.what}: ${toSentence(drift)}`),
     advice: missingSettings.map(toSentence),
   })

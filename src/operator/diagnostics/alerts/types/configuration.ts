@@ -7,22 +7,14 @@ export type ConfigAlert =
    * Another balancer has different values for the settings in `paths`. `isSharing` is true if that
    * balancer or this one has a shared address.
    */
-  | {
-      readonly code: 'settings-differ'
-      readonly balancer: string
-      readonly paths: readonly string[]
-      readonly isSharing: boolean
-    }
-  /** A rollback to this generation of the configuration is in force. */
-  | { readonly code: 'rolled-back'; readonly generation: number }
+  {
+    readonly code: 'settings-differ'
+    readonly balancer: string
+    readonly paths: readonly string[]
+    readonly isSharing: boolean
+  }
 
 export const CONFIG_ALERTS: AlertTypes<ConfigAlert> = {
-  'rolled-back': {
-    topic: 'host',
-    level: 'warning',
-    sentence: ({ generation }) =>
-      say`the balancer went back to generation ${generation} of the configuration; to use the configuration files again: muster apply`,
-  },
   // Balancers without a shared address may serve different sites.
   'settings-differ': {
     topic: 'server',

@@ -1,7 +1,7 @@
 import type { RolloutReport } from '../../cluster/api/index.ts'
 import { type Clock, sleep } from '../../base/tools/index.ts'
 
-interface TrialDeps {
+interface RollbackDeps {
   readonly clock: Clock
   /** @throws NotFoundError */
   readonly rolloutOf: (service: string) => Promise<RolloutReport>
@@ -22,26 +22,26 @@ const WAITS_FOR_OTHERS = ['rollout-entering', 'rollout-placing']
  * Watches a configuration change that replaces working services. If a new instance fails, the whole
  * change is rolled back.
  */
-export class Trial {
+export class AutomaticRollback {
   /** The new and the changed services. */
   readonly services: readonly string[]
-  readonly #deps: TrialDeps
-  #isRunning = true
+  readonly #deps: RollbackDeps
+  #isWatching = true
   #failure: Promise<RolloutReport> | undefined
 
-  constructor(services: readonly string[], deps: TrialDeps) {
+  constructor(services: readonly string[], deps: RollbackDeps) {
     this.services = services
     this.#deps = deps
     void this.#watch()
   }
 
-  get isRunning(): boolean {
-    return this.#isRunning
+  get isWatching(): boolean {
+    return this.#isWatching
   }
 
-  /** Ends the trial. Nothing is undone after this call. */
+  /** Stops watching. Nothing is undone after this call. */
   end(): void {
-    this.#isRunning = false
+    this.#isWatching = false
   }
 
   /**
@@ -50,7 +50,7 @@ export class Trial {
    */
   async rollout(service: string): Promise<RolloutReport> {
     const report = await (this.#failure ?? this.#deps.rolloutOf(service))
-    if (this.#isRunning && hasFailed(report)) this.#failure = this.#undo(report)
+    if (this.#isWatching && hasFailed(report)) this.#failure = this.#undo(report)
     const failure = await this.#failure
     if (failure === undefined) return report
     const cause =
@@ -67,9 +67,9 @@ export class Trial {
   }
 
   async #watch(): Promise<void> {
-    while (this.#isRunning) {
+    while (this.#isWatching) {
       await sleep(this.#deps.clock, POLL_MS)
-      if (!this.#isRunning) return
+      if (!this.#isWatching) return
       // The supervisor of an agent that has ended knows no service.
       const asked = this.services.map(service => this.rollout(service).catch(() => undefined))
       const isSettled = (report: RolloutReport | undefined) =>
