@@ -1,5 +1,5 @@
-# An example of /etc/muster/muster.yaml: a host that is a balancer and runs an application. `muster init` writes such a
-# file for this host. All settings are in /usr/share/doc/muster/docs/reference/configuration.md.
+# An example of /etc/muster/muster.yaml: a host that is a balancer and runs an application. `muster init` writes the
+# file without services and pools. All settings are in /usr/share/doc/muster/docs/reference/configuration.md.
 cluster:
   join: [10.0.0.2, 10.0.0.3] # other hosts; one that answers is enough
   # encrypt: the ring key, the same on all hosts. To make one: muster keygen

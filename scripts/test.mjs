@@ -58,7 +58,7 @@ const SUITES = {
   ],
   package: [
     'package',
-    'site',
+    'by-hand',
     'deploy',
     'tutorial',
     'second-balancer',

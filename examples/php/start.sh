@@ -1,7 +1,7 @@
 #!/bin/bash
 # PHP behind nginx, as the application's user. Put this file beside the folder `public`, which has index.php.
 #   apt install nginx php-fpm
-#   muster init --join … --run 'bash start.sh' --dir /srv/app --port auto
+# Its service in muster.yaml: { command: bash start.sh, cwd: /srv/app, user: www-data, port: auto, pool: web }
 # Debian's own nginx.service and php-fpm's service are not needed: systemctl disable --now nginx php8.2-fpm
 set -eu
 

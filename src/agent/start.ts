@@ -53,7 +53,6 @@ import {
   manageServices,
   replaceOutdatedServices,
 } from './components/services.ts'
-import { shareSettings } from './components/shared-settings.ts'
 import { prepareShipping } from './components/shipping.ts'
 import { feedTraefik } from './components/traefik.ts'
 
@@ -121,10 +120,8 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const agent = createAgent(node, { services, configuring })
   followLabelRoutes(node, { docker, configuring, balancing })
   const overview = showReplicas(node, { overrides, scaling, scheduler })
-  const compareSettings = shareSettings(node, { ...balancer, configuring })
   await startDiagnostics(node, {
     ...balancer,
-    compareSettings,
     containers,
     addresses,
     applications,

@@ -19,7 +19,6 @@ import { runDrain } from './commands/drain.ts'
 import { exitCodeOf } from './output/exit.ts'
 import { runImport, takeOverHaproxy } from './commands/import.ts'
 import { createLog, formatRecord } from './host/log.ts'
-import { waitForActive } from './init/start.ts'
 import { runLogs } from './commands/logs.ts'
 import { runMove } from './commands/move-address.ts'
 import { runApply } from './commands/apply.ts'
@@ -172,16 +171,6 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
     rmSync(folder, { recursive: true })
   }
 }
-
-test('init names an address that nobody holds, and the cause', async () => {
-  const routes = {
-    'GET /v1/addresses': () => ({ addresses: [{ ip: '10.0.0.50', active: [] }] }),
-    'GET /v1/status': () => ({ alerts: [{ code: 'vip-no-rights', sentence: 'it has no rights' }] }),
-  }
-  await toldBy(routes, async socket =>
-    expect(await waitForActive(socket, 0)).toEqual(['no balancer holds 10.0.0.50', 'it has no rights']),
-  )
-})
 
 test('an incomplete list of drains says that it is incomplete', async () => {
   const drains = { 'GET /v1/drains': async () => ({ drains: [], more: true, silent: [] }) }

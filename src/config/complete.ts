@@ -21,8 +21,6 @@ type ClusterSettings = Settings['cluster']
 export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
   /** The path of HAProxy's configuration file. */
   readonly config: string
-  /** The same settings without defaults, as the user has written them. */
-  readonly source: object
 }
 
 /** The settings, completed with this host's names, addresses, keys and tags. */
@@ -55,7 +53,7 @@ export function completeSettings(
   report: ProblemReporter,
 ): CompleteSettings {
   const { node, api, run_dir, state_dir, balancer } = settings
-  const sections = source as { readonly cluster: object; readonly balancer: object }
+  const sections = source as { readonly cluster: object }
   const socket = api.socket ?? `${run_dir}/agent.sock`
   checkPathLength('api.socket', socket, SOCKET_PATH_BYTES_MAX, report)
   checkPathLength('run_dir', run_dir, SOCKET_PATH_BYTES_MAX - SOCKET_NAME_BYTES, report)
@@ -85,7 +83,6 @@ export function completeSettings(
     balancer: balancer && {
       ...balancer,
       config: balancer.config ?? `${state_dir}/haproxy.cfg`,
-      source: sections.balancer,
     },
     api: { ...api, socket },
   }

@@ -12,14 +12,6 @@ export { type AgentConfig, type ConfigInput, loadConfig, withLayers } from './lo
 export { ConfigError } from './problems.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
-export {
-  differingSettings,
-  type LeftOutSetting,
-  leftOutOf,
-  ownSharedSettings,
-  readSharedSettings,
-  type SharedSettings,
-} from './shared-settings.ts'
 export { settingChanges } from './changes.ts'
 export { systemWorld } from './drivers/world.ts'
 export { distrustOf } from './root-paths.ts'

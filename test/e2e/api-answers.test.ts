@@ -141,9 +141,6 @@ async function useKeys(lb: string, ip: string): Promise<void> {
     'GET /v1/address-report',
     (await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, report)).body,
   )
-  const settings = toRawRequest('GET /v1/balancer-settings')
-  const answer = await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, settings)
-  check('GET /v1/balancer-settings', answer.body)
 }
 
 async function read(socket: string): Promise<void> {

@@ -69,9 +69,9 @@ async function outputOf(tier: Tier, agent: TierAgent, ...args: string[]): Promis
   )
 }
 
-test('Node does not obey the file that muster init --env-file names', async () => {
+test('Node does not obey a file that --env-file names among the arguments', async () => {
   await using tier = await Tier.open()
   const path = join(tier.directory, '.env')
   writeFileSync(path, 'NODE_OPTIONS=--require=/no/such/file\n')
-  expect(await tier.exec(MUSTER, 'init', '--env-file', path, '--help')).toContain('--env-file')
+  expect(await tier.exec(MUSTER, 'init', '--env-file', path, '--help')).toContain('--key-file')
 })

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh test/package/applications.sh [express django rack php grpc intruder]        (npm run test:package -- applications)
 #
-# Sets up each program of test/package/applications on bare Debian 12 machines, by `muster init` alone, and deploys a new version
+# Sets up each program of test/package/applications on bare Debian 12 machines, by hand, and deploys a new version
 # under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -23,14 +23,18 @@ init() { # init NAME COMMAND
   [ "$(tail -n 1 "$SITE_FILES/output")" = done ] || fail 'muster init FAILED'
 }
 
-new_site() { # new_site PROGRAM SERVERS BALANCER_OPTIONS SERVER_OPTIONS…
+new_site() { # new_site PROGRAM SERVERS BALANCER_YAML SERVER_YAML
   for machine in lb-1 web-1 web-2; do
     "$on" $machine "systemctl stop muster; rm -rf /srv/app; cp -r /mnt/applications/$1 /srv/app
       cd /srv/app; printf 1 >version; touch executed; chown -R www-data: ."
   done
-  init lb-1 "muster init --balancer $3"
+  init lb-1 'muster init --balancer'
   join=$(grep -m 1 '^echo .* muster init --join' "$SITE_FILES/output")
-  for server in $2; do init "$server" "$join --dir /srv/app $4"; done
+  printf '%s\n' "$3" | apply_on lb-1 || fail 'the balancer does NOT take its settings'
+  for server in $2; do
+    init "$server" "$join"
+    printf '%s\n' "$4" | apply_on "$server" || fail 'the application does NOT start'
+  done
 }
 
 deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and the arguments of visitor.py
@@ -47,44 +51,45 @@ deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and 
 }
 
 both='web-1 web-2' http=close,keep-alive,post,browser
+plain=$(web_balancer) h2=$(web_balancer 'protocol: h2')
 
 try_express() {
-  new_site express "$both" '' "--run 'node app.mjs'"
+  new_site express "$both" "$plain" "$(web_service 'node app.mjs')"
   deploy $http,websocket 'http always'
-  new_site express web-1 '' "--run 'node app.mjs' --port auto"
+  new_site express web-1 "$plain" "$(web_service 'node app.mjs' auto)"
   deploy $http,websocket 'http always'
   # The only server must stop before its next version can have its port. That needs a moment without a slow request.
-  new_site express web-1 '' "--run 'node app.mjs'"
+  new_site express web-1 "$plain" "$(web_service 'node app.mjs')"
   deploy $http 'http once'
 }
 
 try_django() {
-  new_site django "$both" '' "--run 'gunicorn --threads 16 app' --ready-host 10.0.0.1"
+  new_site django "$both" "$plain" "$(web_service 'gunicorn --threads 16 app' 3000 10.0.0.1)"
   deploy $http 'http always'
 }
 
 try_rack() {
-  new_site rack "$both" '' "--run 'puma --environment production --threads 16 --port \$PORT'"
+  new_site rack "$both" "$plain" "$(web_service 'puma --environment production --threads 16 --port $PORT')"
   deploy $http 'http always'
 }
 
 try_php() {
-  new_site php "$both" '' "--run 'VERSION=\$(cat version) exec bash start.sh' --port auto"
+  new_site php "$both" "$plain" "$(web_service 'VERSION=$(cat version) exec bash start.sh' auto)"
   deploy $http 'http always'
 }
 
 try_grpc() { # `muster prove` does not speak gRPC, so all calls are the visitor's
-  new_site grpc "$both" '--protocol h2' "--run 'python3 app.py'"
+  new_site grpc "$both" "$h2" "$(web_service 'python3 app.py')"
   deploy '' 'grpc always'
-  new_site grpc web-1 '--protocol h2' "--run 'python3 app.py' --port auto"
+  new_site grpc web-1 "$h2" "$(web_service 'python3 app.py' auto)"
   deploy '' 'grpc always'
-  new_site grpc web-1 '--protocol h2' "--run 'python3 app.py'"
+  new_site grpc web-1 "$h2" "$(web_service 'python3 app.py')"
   deploy '' 'grpc once'
 }
 
 try_intruder() { # on a balancer that has TLS keys and runs the application, and on a server
   start_authority
-  new_site express web-1 "--domain example.org --dir /srv/app --run 'node app.mjs'" "--run 'node app.mjs'"
+  new_site express web-1 "$(web_balancer '' example.org && web_service 'node app.mjs')" "$(web_service 'node app.mjs')"
   keys=$("$on" lb-1 "awk '/^  (encrypt|balancer_key):/ { print \$2 }' /etc/muster/muster.yaml")
   ring='muster members; muster keys --list; muster drain --list; pgrep -f app.mjs\$'
   before=$("$on" lb-1 "$ring")

@@ -84,6 +84,43 @@ type_on() { # type_on NAME COMMAND: prints the command and its output, as a term
   "$on" "$1" "$2" 2>&1 | tee "$SITE_FILES/output" | grep -vE '^(Get|Selecting|Preparing|\(Reading|debconf|Unpacking|Setting|Processing|Created)' || :
 }
 
+# Appends the YAML of the standard input to a machine's muster.yaml, and applies it. A balancer's file ends with the section
+# `balancer` that `muster init` wrote, which this replaces.
+apply_on() { # apply_on NAME <YAML
+  "$on" "$1" "sed -i '/^balancer:/,\$d' /etc/muster/muster.yaml && cat >>/etc/muster/muster.yaml" || return
+  type_on "$1" 'muster apply && echo done' </dev/null
+  [ "$(tail -n 1 "$SITE_FILES/output")" = done ] || { say "muster apply FAILED on $1" && return 1; }
+}
+
+web_service() { # web_service COMMAND [PORT] [READY_HOST]: prints the YAML for an application in /srv/app
+  cat <<END
+services:
+  web:
+    command: $1
+    cwd: /srv/app
+    user: www-data
+    port: ${2:-3000}
+    pool: web
+    ready:
+      http: /
+      ${3:+host: $3}
+END
+}
+
+web_balancer() { # web_balancer [POOL_SETTINGS] [HTTPS_NAME]: prints the YAML for a balancer with the pool web
+  cat <<END
+balancer:
+  frontends:
+    http:
+      bind: ":80"
+      pool: web
+      ${2:+tls:
+        hosts: [$2]}
+  pools:
+    web: { ${1:-} }
+END
+}
+
 # Pebble plays Let's Encrypt. In DNS, all names point to 10.0.0.1.
 serve_authority() {
   authority=acme-v02.api.letsencrypt.org

@@ -75,12 +75,14 @@ start=$(date +%s)
 type_on lb-1 'muster init --balancer'
 join=$(grep -m 1 '^echo .* muster init --join' "$SITE_FILES/output")
 join_as_balancer=$(grep '^echo .* --balancer' "$SITE_FILES/output")
-type_on web-1 "$join --run 'node app.js' --dir /srv/app"
+web_balancer | apply_on lb-1
+type_on web-1 "$join"
+web_service 'node app.js' | apply_on web-1
 
 type_on lb-1 "sed -i '/^balancer:/a\\  address: $shared' /etc/muster/muster.yaml; muster apply"
 wait_until 'the shared address does NOT answer' answers
 type_on lb-2 "$join_as_balancer"
-grep -q "with the shared address $shared" "$SITE_FILES/output" || fail 'the settings were NOT copied'
+"$on" lb-1 "sed -n '/^balancer:/,\$p' /etc/muster/muster.yaml" | apply_on lb-2 || fail 'lb-2 does NOT take the settings of lb-1'
 wait_until 'lb-2 does NOT become the backup' is_backup lb-2
 type_on lb-2 'muster status; muster doctor; ps -o nice,args -C keepalived'
 holds lb-1 && ! holds lb-2 || fail 'the new balancer has TAKEN the address'

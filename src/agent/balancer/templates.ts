@@ -14,7 +14,7 @@ export async function builtInTemplate(name: 'slots' | 'named'): Promise<string> 
  */
 export async function templateValues(config: AgentConfig): Promise<unknown> {
   const { exampleData, findWorkerUser } = await import('../../balancer/haproxy/index.ts')
-  const settings = config.balancer ?? { ...balancerSchema.parse({}), config: '', source: {} }
+  const settings = config.balancer ?? { ...balancerSchema.parse({}), config: '' }
   const own = balancerConfigOf(config, { settings }, config.cluster.bind.ip)
   return withoutSecrets(exampleData({ ...own, workerUser: await findWorkerUser() }))
 }

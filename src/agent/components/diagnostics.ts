@@ -35,7 +35,6 @@ interface DiagnosedParts extends BalancerParts {
   readonly deploys: ReportedDeploys
   readonly overview: Overview
   readonly shipping: Shipping
-  readonly compareSettings: Sources['slowChecks']
 }
 
 /** Answers `status`, `why` and `history`. A balancer also keeps the report for the dashboard. */
@@ -103,7 +102,7 @@ function sourcesOf(node: NodeContext, parts: DiagnosedParts) {
     certificates: parts.certificateMessages,
     // After a shutdown of gossip, no balancer can be asked.
     drains: async () => (serf.state() === 'shutdown' ? [] : (await drains.list()).drains),
-    slowChecks: async () => (await Promise.all([parts.compareSettings(), checkQueries(serf)])).flat(),
+    slowChecks: () => checkQueries(serf),
     fileProblem: () => configuring.fileProblem(),
     keyAlerts: () => configuring.keyAlerts(keyring?.primary),
   }

@@ -16,8 +16,7 @@ import {
   yamlWithoutSecrets,
 } from '../../operator/import/index.ts'
 import { ownIps, shellDirectory } from '../init/host.ts'
-import { nextCommand } from '../init/next-command.ts'
-import { DEFAULTS } from '../init/options.ts'
+import { joinCommand } from '../init/ring.ts'
 import { KEY_FILE_OPTION, givenKeys, type KeyOptions, newKey } from '../options/key-input.ts'
 import { formatOf, type OutputOptions, print, printJson, printMessage } from '../output/output.ts'
 import { sourceFile, thisHost } from '../host/import-host.ts'
@@ -292,26 +291,19 @@ async function nextSteps(
   commands: readonly string[],
 ): Promise<string> {
   const steps = `Next, let Muster take over:\n${commands.map(command => `  ${command}`).join('\n')}`
-  const pools = imported.flatMap(file => [...(file.pools ?? [])])
+  const pools = imported.flatMap(file => [...(file.pools?.keys() ?? [])])
   if (balancer === undefined || pools.length === 0) return steps
   const [bind = 'ADDRESS'] = await ownIps()
   const [ringKey] = cluster.keys ?? []
-  const next = pools.map(([pool, { port = DEFAULTS.port }]) =>
-    nextCommand({
-      ...DEFAULTS,
-      bind,
-      gossipPort: cluster.bind.port,
-      join: cluster.join,
-      key: ringKey && Buffer.from(ringKey).toString('base64'),
-      hasBalancer: true,
-      run: 'node app.js',
-      dir: '/srv/app',
-      port: port as number,
-      pool,
-    }),
-  )
+  const next = joinCommand({
+    balancer: false,
+    bind,
+    gossipPort: cluster.bind.port,
+    join: cluster.join,
+    key: ringKey && Buffer.from(ringKey).toString('base64'),
+  })
   return `${steps}
 
-Each new server then needs one command on its host, such as ${next.length === 1 ? 'this one' : 'one of these'}.
-  ${next.join('\n  ')}`
+Each new server joins with this command. Then give its service ${pools.map(pool => `"pool: ${pool}"`).join(' or ')} in its muster.yaml.
+  ${next}`
 }

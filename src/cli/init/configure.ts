@@ -23,8 +23,6 @@ export class InitRefusedError extends MusterError {
 }
 
 export const CONFIG_FILE = '/etc/muster/muster.yaml'
-/** The file for an incomplete configuration, which a person must finish. No agent reads this file. */
-export const DRAFT_FILE = `${CONFIG_FILE}.draft`
 
 /**
  * Checks that this host has neither a configuration nor a running agent.
@@ -41,26 +39,24 @@ export async function assertIsNewHost(force: boolean, root = '/'): Promise<void>
 }
 
 /**
- * Writes `muster.yaml`. Writes `DRAFT_FILE` instead if a setting that affects visitors could not be
- * copied from the other balancer.
+ * Writes `muster.yaml`.
  * @param root the root of the file system. It is `/`, except in tests
  * @throws InitRefusedError, or ConfigError if a value is invalid. Then nothing was written
  */
 export async function configureHost(
   options: InitOptions,
   root = '/',
-): Promise<Pick<InitPlan, 'setup'> & { readonly notes: readonly string[]; readonly isDraft: boolean }> {
+): Promise<Pick<InitPlan, 'setup'> & { readonly notes: readonly string[] }> {
   const host = await observeHost(options, root)
   const { problems, notes, setup } = planInit(options, host, newKey)
   if (problems.length > 0) throw new InitRefusedError(problems)
   const text = musterYaml(setup)
-  const isDraft = setup.copy?.leftOut.some(({ isNeeded }) => isNeeded) === true
-  checkConfig(isDraft ? musterYaml({ ...setup, balancer: false }) : text)
-  const path = join(root, isDraft ? DRAFT_FILE : CONFIG_FILE)
+  checkConfig(text)
+  const path = join(root, CONFIG_FILE)
   await makeDirectory(dirname(path))
   if (existsSync(path)) renameSync(path, `${path}.old`)
   await writeFileAtomic(path, text, 0o600) // it has the keys
-  return { setup, notes: notes.map(sentenceFor), isDraft }
+  return { setup, notes: notes.map(sentenceFor) }
 }
 
 /** @throws ConfigError if a value is invalid, for example the key */

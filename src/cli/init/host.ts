@@ -1,13 +1,12 @@
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { createSocket } from 'node:dgram'
-import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs'
+import { existsSync, readFileSync, realpathSync } from 'node:fs'
 import { isIPv6 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { promisify } from 'node:util'
 import { isPrivate, parseHostPort, portHolders } from '../../base/tools/index.ts'
-import { askForSettings, type ModelFacts } from './model.ts'
 import type { InitOptions } from './options.ts'
 import { observeRing, type JoinFacts } from './ring.ts'
 
@@ -23,10 +22,7 @@ export interface InitHostFacts {
   readonly hasHaproxy: boolean
   /** True if somebody has changed the haproxy.cfg of the package. */
   readonly hasOwnHaproxyConfig: boolean
-  readonly app: AppFacts | undefined
   readonly ring: JoinFacts | undefined
-  /** The result of asking an existing balancer for its settings. Undefined if this host copies none. */
-  readonly model?: ModelFacts | undefined
 }
 
 export interface PortHolder {
@@ -34,19 +30,6 @@ export interface PortHolder {
   readonly process: string
   /** The systemd unit of the process, for example `nginx.service`. */
   readonly unit: string | undefined
-}
-
-/** The result of checking whether the application can start. */
-export interface AppFacts {
-  /** The user that will run the application. */
-  readonly user: string
-  readonly program: string
-  readonly problem: 'no-directory' | 'no-user' | 'closed-directory' | 'no-program' | undefined
-  /**
-   * Set if the user's shell and the service find the program at different paths, for example with nvm.
-   * `own` is the path that the shell finds.
-   */
-  readonly paths?: { readonly own: string; readonly service: string }
 }
 
 const HAPROXY_CONFIG = '/etc/haproxy/haproxy.cfg'
@@ -59,18 +42,14 @@ const run = promisify(execFile)
  */
 export async function observeHost(options: InitOptions, root = '/'): Promise<InitHostFacts> {
   const programDirectories = `${process.env['PATH']}:/usr/sbin`.split(':')
-  const ips = await ownIps(options.join[0])
-  const ring = await observeRing(options)
   return {
     name: hostname(),
-    ips,
+    ips: await ownIps(options.join[0]),
     interfaces: interfacesByIp(),
     ports: observePorts(root),
     hasHaproxy: programDirectories.some(directory => existsSync(join(root, directory, 'haproxy'))),
     hasOwnHaproxyConfig: await isHaproxyConfigChanged(root),
-    app: await observeApp(options),
-    ring,
-    model: await askForSettings(options, ring, options.bind ?? ips[0]),
+    ring: await observeRing(options),
   }
 }
 
@@ -147,53 +126,6 @@ function readText(path: string): string {
   } catch {
     return ''
   }
-}
-
-/** The PATH that systemd gives to services. */
-const SERVICE_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
-const TRY_PROBLEMS = new Map<unknown, AppFacts['problem']>([
-  [3, 'closed-directory'],
-  [4, 'no-program'],
-])
-const TRY_PROGRAM =
-  'cd "$1" || exit 3; case $2 in */*) test -x "$2";; *) command -v "$2";; esac || exit 4'
-
-/** Checks that the application's user can enter its directory and find its program. */
-async function observeApp({ run: command, dir, user }: InitOptions): Promise<AppFacts | undefined> {
-  if (command === undefined) return undefined
-  // A line such as `A=1 node app.js` or `cd x && node app.js` is left to the shell.
-  const program = /^[\w./~+-]+(?=\s|$)/.exec(command.trim())?.[0] ?? 'sh'
-  const owner = statSync(dir, { throwIfNoEntry: false })
-  if (owner?.isDirectory() !== true) return { user: user ?? '', program, problem: 'no-directory' }
-  const account = await accountFor(user, owner.uid)
-  if (account === undefined) return { user: user ?? '', program, problem: 'no-user' }
-  const as = [`--reuid=${account.uid}`, `--regid=${account.gid}`, '--init-groups']
-  const shell = ['/bin/sh', '-c', TRY_PROGRAM, 'sh', dir, program]
-  const found = await run('setpriv', [...as, ...shell], { env: { PATH: SERVICE_PATH } }).then(
-    ({ stdout }) => ({ status: 0 as unknown, path: stdout.trim() }),
-    (failure: { readonly code: unknown }) => ({ status: failure.code, path: '' }),
-  )
-  const facts = { user: account.name, program, problem: TRY_PROBLEMS.get(found.status) }
-  if (!isAbsolute(found.path)) return facts
-  const own = (process.env['PATH'] ?? '')
-    .split(':')
-    .map(directory => join(directory, program))
-    .find(existsSync)
-  const isSame = own === undefined || realpathSync(own) === realpathSync(found.path)
-  return isSame ? facts : { ...facts, paths: { own, service: found.path } }
-}
-
-/** Returns the chosen user, else the owner of the directory, else a user without rights. */
-async function accountFor(user: string | undefined, ownerUid: number) {
-  if (user !== undefined) return findAccount(user)
-  const owner = ownerUid === 0 ? undefined : await findAccount(String(ownerUid))
-  return owner ?? (await findAccount('www-data')) ?? findAccount('nobody')
-}
-
-async function findAccount(nameOrUid: string) {
-  const { stdout } = await run('getent', ['passwd', nameOrUid]).catch(() => ({ stdout: '' }))
-  const [name = '', , uid = '', gid = ''] = stdout.split(':')
-  return name === '' ? undefined : { name, uid, gid }
 }
 
 /**

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import {
-  chmodSync,
+  appendFileSync,
   mkdirSync,
   mkdtempSync,
   readFileSync,
@@ -13,31 +13,26 @@ import {
 import { type AddressInfo, createServer } from 'node:net'
 import { hostname, tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { PassThrough } from 'node:stream'
 import { beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { loadConfig } from '../../config/index.ts'
 import { silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
 import { startSerf } from '../../gossip/serf/index.ts'
 import { givenKeys } from '../options/key-input.ts'
-import { askQuestions } from './ask.ts'
 import { assertIsNewHost, CONFIG_FILE, configureHost } from './configure.ts'
 import { shellDirectory } from './host.ts'
-import { balancerCommand, nextCommand } from './next-command.ts'
-import { DEFAULTS, type InitOptions, parseScale } from './options.ts'
+import { DEFAULTS, type InitOptions } from './options.ts'
 import { musterYaml } from './muster-yaml.ts'
 import { planInit } from './plan.ts'
+import { joinCommand } from './ring.ts'
 
-/** The files of a host with HAProxy and an application. */
+/** The files of a host with HAProxy. */
 let root = ''
 
 beforeEach(() => {
   root = mkdtempSync(join(tmpdir(), 'muster-init-'))
   onTestFinished(() => rmSync(root, { recursive: true }))
-  chmodSync(root, 0o755)
   write('/usr/sbin/haproxy', '')
-  write('/srv/app/start.sh', '#!/bin/sh\n')
-  chmodSync(join(root, 'srv/app/start.sh'), 0o755)
 })
 
 function write(path: string, text: string): void {
@@ -46,113 +41,66 @@ function write(path: string, text: string): void {
 }
 
 const BALANCER = { balancer: true }
-const APP = { run: './start.sh --now', ready: '/up' }
 
 const configure = (options: Partial<InitOptions>) =>
-  configureHost({ ...DEFAULTS, dir: join(root, 'srv/app'), bind: '10.0.0.9', ...options }, root)
+  configureHost({ ...DEFAULTS, bind: '10.0.0.9', ...options }, root)
 
 /** Returns the configuration as an agent reads it. */
 const written = () => loadConfig({ files: [{ kind: 'file', path: join(root, CONFIG_FILE) }] })
 
 test('the first host gets a configuration with a ring key, which only root can read', async () => {
-  const { setup } = await configure({ ...BALANCER, ...APP })
+  await configure(BALANCER)
   expect(statSync(join(root, CONFIG_FILE)).mode & 0o777).toBe(0o600)
   const { cluster, services, balancer } = written()
   expect(cluster.keys?.[0]).toHaveLength(32)
-  expect(services[0]).toMatchObject({ name: 'web', cwd: setup.dir, port: 3000, pool: 'web' })
-  expect(services[0]?.user).not.toBe('root')
-  expect(balancer?.frontends['http']).toMatchObject({ pool: 'web' })
-  expect(nextCommand(setup)).toBe(
-    `echo ${setup.key} | muster init --join 10.0.0.9 --key-file - --run './start.sh --now' --dir ${setup.dir} --ready /up`,
+  expect(services).toEqual([])
+  expect(balancer?.frontends['http']).toMatchObject({ bind: [':80'], pool: null })
+  expect(balancer?.pools).toEqual({})
+})
+
+test('an operator can append services to the file, and give the balancer a pool in one line', async () => {
+  await configure(BALANCER)
+  write(
+    CONFIG_FILE,
+    readFileSync(join(root, CONFIG_FILE), 'utf8').replace(
+      'pools: {}',
+      'pools: { web: { domains: ["*"] } }',
+    ),
   )
-})
-
-test('a balancer with --domain serves HTTPS for these names', async () => {
-  await configure({ ...BALANCER, domain: ['example.org', 'www.example.org'] })
-  expect(written().balancer?.frontends['http']?.tls?.hosts).toEqual(['example.org', 'www.example.org'])
-})
-
-test('a balancer with --address shares it, and a wrong address is refused', async () => {
-  await configure({ ...BALANCER, address: ['10.0.0.50', '2001:db8::50'] })
-  expect(written().balancer?.address).toEqual(['10.0.0.50', '2001:db8::50'])
-  await expect(configure({ ...BALANCER, address: ['10.0.0.50/24'] })).rejects.toThrow('prefix length')
-})
-
-test('the options for the readiness check reach the file and the command for the next host', async () => {
-  const { setup } = await configure({
-    ...BALANCER,
-    ...APP,
-    domain: ['example.org'],
-    readyTimeout: '90s',
-  })
-  expect(written().services[0]?.ready).toEqual({ http: '/up', host: 'example.org', timeout: 90_000 })
-  expect(nextCommand(setup)).toContain('--ready /up --ready-host example.org --ready-timeout 90s')
-  await configure({ ...APP, ready: 'tcp' })
-  expect(written().services[0]?.ready).toEqual({ tcp: true })
-})
-
-test('a balancer notes that its application listens on loopback, and another host does not', async () => {
-  const run = './start.sh --bind 127.0.0.1:$PORT app'
-  await configure({ ...BALANCER, run })
-  expect(written().services[0]).toMatchObject({ ip: '127.0.0.1', isOnLoopback: true })
-  await configure({ run })
-  expect(written().services[0]?.isOnLoopback).toBeUndefined()
-})
-
-test('--env-file and --release reach the file and the command for the next host', async () => {
-  const path = join(root, 'srv/app/.env')
-  const options = { ...BALANCER, ...APP, envFile: [path], release: 'npm run migrate' }
-  await expect(configure(options)).rejects.toThrow(`cannot read ${path}`)
-  write('/srv/app/.env', 'SECRET=1\n')
-  const { setup, notes } = await configure(options)
-  expect(written().services[0]).toMatchObject({
-    envFiles: [{ path, variables: { SECRET: '1' } }],
-    release: 'npm run migrate',
-  })
-  expect(nextCommand(setup)).toContain(`--env-file ${path} --release 'npm run migrate'`)
-  expect(notes.join()).toContain('muster restart web --release')
-})
-
-test('--scale reaches the file and the command for the next host', async () => {
-  const { setup } = await configure({ ...BALANCER, ...APP, scale: parseScale('3-12'), port: 'auto' })
-  expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 12 })
-  expect(nextCommand(setup)).toMatch(/--dir \S+ --scale 3-12 --ready \/up$/)
-
-  const fixed = await configure({ ...BALANCER, ...APP, scale: parseScale('3') })
-  expect(written().services[0]?.scale).toMatchObject({ min: 3, max: 3 })
-  expect(nextCommand(fixed.setup)).toContain('--scale 3 --port 3000')
-  expect(fixed.notes.join()).toContain('each host runs at most one')
-})
-
-test('--scale is refused without an application, and with numbers that cannot be', async () => {
-  await expect(configure({ ...BALANCER, scale: parseScale('3') })).rejects.toThrow(
-    'this host runs none',
+  appendFileSync(
+    join(root, CONFIG_FILE),
+    'services:\n  web: { command: sleep 9, port: 3000, pool: web }\n',
   )
-  expect(() => parseScale('3-5000')).toThrow('at most 1000')
-  for (const text of ['12-3', '', '3-', '-3', '3..12'])
-    expect(() => parseScale(text)).toThrow('write 3, or 3-12')
+  expect(written().balancer?.frontends['http']).toMatchObject({ pool: 'web' })
+  expect(written().services).toMatchObject([{ name: 'web', pool: 'web' }])
+})
+
+test('a cluster can be founded with keys that were made before', async () => {
+  const [key, balancerKey] = [Buffer.alloc(32, 7), Buffer.alloc(32, 8)]
+  write('/keys', `${key.toString('base64')}\n${balancerKey.toString('base64')}\n`)
+  await configure({ ...BALANCER, ...(await givenKeys({ keyFile: join(root, 'keys') })) })
+  expect([...(written().cluster.keys?.[0] ?? [])]).toEqual([...key])
+  expect([...(written().cluster.balancer_key ?? [])]).toEqual([...balancerKey])
 })
 
 test('only the line for a second balancer has the balancer key, and only a balancer keeps it', async () => {
-  const { setup } = await configure({ ...BALANCER, domain: ['example.org'] })
+  const { setup } = await configure(BALANCER)
   const { key, balancerKey } = setup
   expect(written().cluster.balancer_key).toHaveLength(32)
-  expect(nextCommand(setup, 'sudo ')).toBe(
+  expect(joinCommand({ ...setup, balancer: false }, 'sudo ')).toBe(
     `echo ${key} | sudo muster init --join 10.0.0.9 --key-file -`,
   )
-  expect(balancerCommand(setup)).toBe(
-    `echo ${key} ${balancerKey} | muster init --join 10.0.0.9 --key-file - --balancer --domain example.org`,
+  expect(joinCommand(setup)).toBe(
+    `echo ${key} ${balancerKey} | muster init --join 10.0.0.9 --key-file - --balancer`,
   )
   write('/keys', `${key} ${balancerKey}\n`)
   const second = { ...(await givenKeys({ keyFile: join(root, 'keys') })), join: ['127.0.0.1:1'] }
-  const https = { ...second, ...BALANCER, domain: ['example.org'] }
-  await configure(https)
+  await configure({ ...second, ...BALANCER })
   expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain(`balancer_key: ${balancerKey}`)
-  await configure({ ...second, ...APP })
+  await configure(second)
   expect(written().cluster.balancer_key).toBeUndefined()
-  await expect(configure({ ...https, balancerKey: undefined })).rejects.toThrow(
-    'needs the balancer key',
-  )
+  const { notes } = await configure({ ...second, ...BALANCER, balancerKey: undefined })
+  expect(notes.join()).toContain('this balancer has no balancer key')
 })
 
 test('the file names the network interface and not its address, unless --bind is given', () => {
@@ -163,7 +111,6 @@ test('the file names the network interface and not its address, unless --bind is
     ports: new Map(),
     hasHaproxy: true,
     hasOwnHaproxyConfig: false,
-    app: undefined,
     ring: undefined,
   }
   const yamlFor = (bind?: string) => musterYaml(planInit({ ...DEFAULTS, bind }, host, () => 'K').setup)
@@ -175,11 +122,6 @@ test('the file names the network interface and not its address, unless --bind is
 test('a host that init has set up closes the ports of its servers', async () => {
   await configure(BALANCER)
   expect(written().firewall.enabled).toBe(true)
-})
-
-test('a balancer with --protocol h2 has a pool for gRPC', async () => {
-  await configure({ ...BALANCER, protocol: 'h2' })
-  expect(written().balancer?.pools['web']).toMatchObject({ protocol: 'h2' })
 })
 
 test('a host that was set up before keeps its configuration, unless --force is given', async () => {
@@ -195,11 +137,10 @@ test('a host that was set up before keeps its configuration, unless --force is g
 test('an invalid value is named, and nothing is written', async () => {
   await expect(configure({ ...BALANCER, key: 'short' })).rejects.toThrow('this is not a key')
   await expect(configure({ ...BALANCER, listen: 'x:y' })).rejects.toThrow('"x:y"')
-  await expect(configure({ ...APP, ready: 'up' })).rejects.toThrow('a path such as /health')
   expect(() => statSync(join(root, CONFIG_FILE))).toThrow('ENOENT')
 })
 
-test('a program that already listens on a port is named, for the site and for the application', async () => {
+test('a program that already listens on the port of the balancer is named', async () => {
   const server = createServer().listen(0, '127.0.0.1')
   onTestFinished(() => void server.close())
   await once(server, 'listening')
@@ -210,28 +151,6 @@ test('a program that already listens on a port is named, for the site and for th
   write('/proc/net/tcp', `${own.join('\n')}\n`)
   const holder = `(pid ${process.pid}) listens on port ${port}`
   await expect(configure({ ...BALANCER, listen: `:${port}` })).rejects.toThrow(holder)
-  await expect(configure({ ...APP, port })).rejects.toThrow(holder)
-  await configure({ ...APP, port: 'auto' })
-  expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain('port: auto')
-})
-
-test('the command that keeps the settings of an application also joins its ring', () => {
-  const ports = new Map([[3000, { process: 'node (pid 812)', unit: 'shop.service' }]])
-  const host = {
-    name: 'web-1',
-    ips: ['10.0.0.9'],
-    ports,
-    hasHaproxy: false,
-    hasOwnHaproxyConfig: false,
-  }
-  const ring = { peer: '10.0.0.1', state: 'open', members: [] } as const
-  const options = { ...DEFAULTS, run: 'node app.js', join: ['10.0.0.1'] }
-  const problemWith = (key?: string) =>
-    planInit({ ...options, key }, { ...host, app: undefined, ring }, () => '').problems[0]
-  expect(problemWith('KEY')).toMatchObject({
-    importOptions: ' --join 10.0.0.1:7946 --key-file - --pool web',
-  })
-  expect(problemWith()).toMatchObject({ importOptions: ' --join 10.0.0.1:7946 --pool web' })
 })
 
 test('a changed haproxy.cfg is found by the checksum of its package', async () => {
@@ -253,16 +172,10 @@ test('a changed haproxy.cfg is found by the checksum of its package', async () =
   await configure(BALANCER)
 })
 
-test('a missing HAProxy, directory, user or program is reported with the way to get it', async () => {
+test('a missing HAProxy is reported with the way to get it, and only on a balancer', async () => {
   rmSync(join(root, 'usr'), { recursive: true })
-  await expect(configure({ ...BALANCER, ...APP, dir: '/no' })).rejects.toThrow(
-    /\n- HAProxy is missing.*apt install haproxy\n- there is no directory \/no/,
-  )
-  await expect(configure({ ...APP, user: 'no-such' })).rejects.toThrow('useradd')
-  if (process.getuid?.() !== 0) return // only root can try the program as another user
-  await expect(configure({ run: './no.sh' })).rejects.toThrow('./no.sh was not found')
-  chmodSync(root, 0o700)
-  await expect(configure(APP)).rejects.toThrow('cannot enter')
+  await expect(configure(BALANCER)).rejects.toThrow(/HAProxy is missing.*apt install haproxy/)
+  await configure({})
 })
 
 test('a host that joins learns at once that its key or its name does not fit', async () => {
@@ -278,7 +191,7 @@ test('a host that joins learns at once that its key or its name does not fit', a
     },
     deps,
   )
-  const peer = { ...APP, join: [`127.0.0.1:${serf.boundPort}`] }
+  const peer = { join: [`127.0.0.1:${serf.boundPort}`] }
   await expect(configure(peer)).rejects.toThrow('--key-file FILE')
   const wrongKey = Buffer.alloc(32, 8).toString('base64')
   await expect(configure({ ...peer, key: wrongKey })).rejects.toThrow('not the ring key')
@@ -294,48 +207,21 @@ test('a host that joins learns at once that its key or its name does not fit', a
 
 test('a host can be set up while the host that it joins is down', async () => {
   const key = Buffer.alloc(32, 7).toString('base64')
-  const { notes, setup } = await configure({ ...APP, join: ['127.0.0.1:1'], key })
+  const { notes, setup } = await configure({ join: ['127.0.0.1:1'], key })
   expect(notes).toEqual([expect.stringContaining('127.0.0.1:1 does not answer')])
-  expect(nextCommand(setup)).toBe(
+  expect(joinCommand({ ...setup, balancer: true })).toBe(
     `echo ${key} | muster init --join 127.0.0.1:1 --join 10.0.0.9 --key-file - --balancer`,
   )
 })
 
-test('three questions are enough, and a wrong answer is asked again', async () => {
-  const [input, output] = [new PassThrough(), new PassThrough()]
-  input.write('app\n1\nnode app.js\n10.0.0.1\nKEY=\n')
-  expect(await askQuestions(DEFAULTS, input, output)).toEqual({
-    balancer: false,
-    run: 'node app.js',
-    join: ['10.0.0.1'],
-    key: 'KEY=',
-  })
-  input.end()
-  await expect(askQuestions(DEFAULTS, input, output)).rejects.toThrow('Nothing was written')
-})
-
-test('init works inside the directory of the application, and keeps a link such as current in its path', async () => {
-  const [before, current] = [process.cwd(), join(root, 'srv/current')]
-  symlinkSync('app', current)
-  chmodSync(join(root, 'srv/app'), 0o777) // the application's user can write there
+test('the directory of the shell keeps a link such as current in its path', () => {
+  const [before, current] = [process.cwd(), join(root, 'current')]
+  symlinkSync('usr', current)
   process.chdir(current)
   vi.stubEnv('PWD', current)
   onTestFinished(() => {
     process.chdir(before)
     vi.unstubAllEnvs()
   })
-  await configure({ ...BALANCER, ...APP, dir: shellDirectory() })
-  expect(readFileSync(join(root, CONFIG_FILE), 'utf8')).toContain(`cwd: ${current}\n`)
-})
-
-test('init says if the application will run with another program than the one that the shell finds', {
-  tags: 'system',
-}, async () => {
-  write('/nvm/bin/cat', '')
-  vi.stubEnv('PATH', `${join(root, 'nvm/bin')}:${process.env['PATH']}`)
-  onTestFinished(() => void vi.unstubAllEnvs())
-  const { notes } = await configure({ ...BALANCER, run: 'cat app.js' })
-  expect(notes.join()).toMatch(
-    /your shell finds \S+nvm\/bin\/cat, but the application will run with \S*\/bin\/cat/,
-  )
+  expect(shellDirectory()).toBe(current)
 })

@@ -1,4 +1,11 @@
-import { ipFromBytes, parseHostPort, systemClock, systemRandom } from '../../base/tools/index.ts'
+import { quote } from 'shlex'
+import {
+  formatAddress,
+  ipFromBytes,
+  parseHostPort,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
 import { isBalancer as hasBalancerRole } from '../../cluster/tags/tags.ts'
 import { askForMembers, Keyring, type PushPullNode } from '../../gossip/memberlist/index.ts'
 import { decodeBase64, decodeTags } from '../../gossip/serf/index.ts'
@@ -12,11 +19,9 @@ export interface JoinFacts {
   readonly members: readonly RingMember[]
 }
 
-export interface RingMember {
+interface RingMember {
   readonly name: string
   readonly ip: string
-  /** The port of gossip. */
-  readonly port: number
   readonly isBalancer: boolean
 }
 
@@ -34,6 +39,30 @@ export async function observeRing({ join, key }: InitOptions) {
   return { peer: first, state: 'silent', members: [] } as const
 }
 
+/** A member of the cluster, and what the next host needs to join it. */
+interface Invitation extends Pick<InitOptions, 'balancer' | 'join' | 'key' | 'balancerKey'> {
+  readonly bind: string
+  readonly gossipPort: number
+}
+
+/**
+ * Returns the `muster init` command for the next host. It names two hosts if two are known, so that it
+ * finds the cluster while one is down. The keys come from the shell's built-in `echo`, so `ps` does not
+ * show them. Only the command for a balancer has the balancer key.
+ * @param sudo the prefix of the command: `sudo ` or an empty text
+ */
+export function joinCommand(invitation: Invitation, sudo = ''): string {
+  const { balancer, bind, gossipPort, join, key, balancerKey } = invitation
+  const peers = [...join.slice(0, 1), formatAddress({ ip: bind, port: gossipPort })]
+  const words = peers.flatMap(peer => ['--join', peer.replace(new RegExp(`:${GOSSIP_PORT}$`), '')])
+  if (key !== undefined) words.push('--key-file', '-')
+  if (balancer) words.push('--balancer')
+  const command = sudo + ['muster', 'init', ...words].map(quote).join(' ')
+  if (key === undefined) return command
+  const keys = balancer && balancerKey !== undefined ? [key, balancerKey] : [key]
+  return `echo ${keys.map(quote).join(' ')} | ${command}`
+}
+
 /** Returns undefined if the host does not answer. */
 async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts | undefined> {
   const { host, port } = parseHostPort(peer, GOSSIP_PORT) ?? { host: peer, port: GOSSIP_PORT }
@@ -48,8 +77,8 @@ async function askPeer(peer: string, key: string | undefined): Promise<JoinFacts
   }
 }
 
-function toMember({ name, addr, port, meta, state }: PushPullNode): RingMember[] {
+function toMember({ name, addr, meta, state }: PushPullNode): RingMember[] {
   if (state >= DEAD) return [] // its name is free
   const isBalancer = hasBalancerRole(decodeTags(meta).tags)
-  return [{ name, ip: ipFromBytes(addr) ?? '', port, isBalancer }]
+  return [{ name, ip: ipFromBytes(addr) ?? '', isBalancer }]
 }

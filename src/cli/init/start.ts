@@ -8,11 +8,6 @@ export class StartTimeoutError extends MusterError {
 }
 
 const WAIT_MS_MAX = 60_000
-/**
- * How long to wait until each shared address has an active balancer. Even the first balancer needs some
- * time, because it listens for other active balancers before it takes an address.
- */
-const ACTIVE_MS_MAX = 30_000
 const POLL_MS = 200
 
 /**
@@ -33,21 +28,4 @@ export async function waitForStart(socket: string, hasBalancer: boolean): Promis
   }
   if (!(await poll(isUp, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })))
     throw new StartTimeoutError(problem)
-}
-
-/**
- * Waits until each shared address has an active balancer.
- * @returns messages about the addresses that no balancer holds. Empty if all addresses are held
- */
-export async function waitForActive(socket: string, waitMsMax = ACTIVE_MS_MAX): Promise<string[]> {
-  let free: string[] = []
-  const areHeld = async () => {
-    const { addresses } = await apiRequest(socket, 'GET /v1/addresses')
-    free = addresses.filter(({ active }) => active.length === 0).map(({ ip }) => ip)
-    return free.length === 0
-  }
-  if (await poll(areHeld, { pauseMs: POLL_MS, timeoutMs: waitMsMax })) return []
-  const { alerts = [] } = await apiRequest(socket, 'GET /v1/status')
-  const causes = alerts.filter(({ code }) => code.startsWith('vip-') && code !== 'vip-none-active')
-  return [...free.map(ip => `no balancer holds ${ip}`), ...causes.map(({ sentence }) => sentence)]
 }

@@ -66,14 +66,14 @@ export const OPERATIONS = {
     return { ...own, agent }
   },
 
-  /** Does what `muster init` does, without a service or a pool. */
+  /** Does what `muster init` does. */
   async init(
     given: Pick<InitOptions, 'balancer' | 'join' | 'key' | 'balancerKey' | 'name' | 'bind'> & {
       listen?: string
     },
     { socket }: StageContext,
   ) {
-    const options = { ...DEFAULTS, ...given, ownSettings: true, hasNoPool: true }
+    const options = { ...DEFAULTS, ...given }
     await assertIsNewHost(false)
     const ring = await observeRing(options)
     if (ring?.state === 'silent')

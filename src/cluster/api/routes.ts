@@ -748,15 +748,6 @@ export const ROUTES = {
     isForBalancers: true,
     showsSecrets: true,
   },
-  'GET /v1/balancer-settings': {
-    summary:
-      'Returns the settings in force that other balancers should have, too. `muster init` copies them, and `muster doctor` compares them.',
-    rights: ['balancer'],
-    answer: 'BalancerSettingsAnswer',
-    answerBytesMax: 512 * KIB,
-    isForBalancers: true,
-    showsSecrets: true,
-  },
   'GET /v1/certificates': {
     summary: 'Returns the certificates with their private keys.',
     rights: ['balancer'],

@@ -156,12 +156,7 @@ test('the unix socket answers all requests, except a login and those for other b
     Object.keys(ROUTES)
       .filter(endpoint => !allowed.includes(endpoint))
       .sort(),
-  ).toEqual([
-    'GET /v1/address-report',
-    'GET /v1/balancer-settings',
-    'GET /v1/certificates',
-    'POST /v1/login',
-  ])
+  ).toEqual(['GET /v1/address-report', 'GET /v1/certificates', 'POST /v1/login'])
 })
 
 test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
@@ -177,12 +172,7 @@ test('a client without a key may do nothing, a viewer may read, and an operator 
 test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
   expect(await allowedForAgent(RING_KEY)).toEqual(FOR_AGENTS.toSorted())
   expect(await allowedForAgent(BALANCER_KEY)).toEqual(
-    [
-      ...FOR_AGENTS,
-      'GET /v1/address-report',
-      'GET /v1/balancer-settings',
-      'GET /v1/certificates',
-    ].sort(),
+    [...FOR_AGENTS, 'GET /v1/address-report', 'GET /v1/certificates'].sort(),
   )
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })

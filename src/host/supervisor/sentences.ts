@@ -113,7 +113,7 @@ export const SERVICE_REASONS: Sentences<ServiceMessage> = {
   'ready-redirect': ({ location }) =>
     say`its check sees only a redirect to ${location}, so a broken version can pass. Set \`ready.http\` to a page that answers 200`,
   'ready-http2': ({ pool }) =>
-    say`it speaks only HTTP/2, as gRPC does, so its check sees no page${ifKnown`, and it works only behind balancers with \`balancer.pools.${pool}.protocol: h2\`, which muster init --balancer --protocol h2 writes`}`,
+    say`it speaks only HTTP/2, as gRPC does, so its check sees no page${ifKnown`, and it works only behind balancers with \`balancer.pools.${pool}.protocol: h2\``}`,
   'port-taken': ({ port, holder }) => say`waits for port ${port}, which ${holder} still has`,
   'service-adopted': 'kept running while there was no agent',
   'service-restarted': ({ agoMs, failure }) =>

@@ -12,7 +12,6 @@ import { importUnit } from './services/unit.ts'
 export { type ImportDifference, differencesText, obstacleIn } from './differences.ts'
 export { type ImportHost, ImportError, type Imported, type SourceFile } from './imported.ts'
 export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
-export { listenerIn } from './services/service-settings.ts'
 export { templateOf } from './services/unit-file.ts'
 
 /** @throws ImportError */

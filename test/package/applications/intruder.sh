@@ -32,7 +32,7 @@ denied='[Pp]ermission denied|EACCES|not permitted|sudo'
 
 for command in 'keys --list' 'keys --rotate' 'tags -set role=balancer' 'event deploy' 'query name' \
   'join 10.0.0.100' 'force-leave web-1' leave handover 'drain web-1' 'restart web' 'restart web --all-hosts' \
-  apply 'plan --diff' dashboard history 'logs web' monitor info 'template --data' 'init --force --run id' agent; do
+  apply 'plan --diff' dashboard history 'logs web' monitor info 'template --data' 'init --force' agent; do
   refused "$denied" "timeout 20 muster $command"
 done
 refused 'Nothing was sent' 'muster serf keys -list'

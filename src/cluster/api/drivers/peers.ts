@@ -170,8 +170,7 @@ export class PeerClient implements Disposable {
 }
 
 /**
- * Sends one request to an agent from a process that is no agent, such as `muster init`. The caller must
- * check the answer.
+ * Sends one request to an agent from a process that is no agent. The caller must check the answer.
  * @throws the errors of `PeerClient.send`
  */
 export async function askPeer(

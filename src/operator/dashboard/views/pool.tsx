@@ -36,7 +36,7 @@ export function Pool({ site }: { site: Site }) {
       {dots.length > 0 && <Dots servers={dots} />}
       {isNew && pool.title === pool.name && (
         <p class="nothing">
-          A server appears here when its host joins: <code>muster init --join …</code>
+          A server appears here when a host has a service with <code>pool: {pool.name}</code>
         </p>
       )}
     </div>

@@ -39,12 +39,6 @@ import { ALERT_TYPES, type Code } from './types/table.ts'
 const ENDPOINT = { pool: 'web', port: 3000, weight: undefined, state: 'ready' } as const
 const CLASH = { code: 'name-clash', name: 'lb-1', rival: '10.0.0.9:7946' } as const
 const KEY = { code: 'key-mismatch', ip: '10.0.0.7', member: 'web-2' } as const
-const DIFFER = {
-  code: 'settings-differ',
-  balancer: 'lb-2',
-  paths: ['acme.email'],
-  isSharing: false,
-} as const
 const WARNING = { code: 'no-ring-key', address: '10.0.0.1:7946' } as const
 
 /** A situation: the alert that comes first, the changes to `FACTS`, and the facts that its sentence must name. */
@@ -577,8 +571,6 @@ const SITUATIONS: readonly Situation[] = [
     balancer({ drifts: [{ what: "HAProxy's file", outcome: 'restored', agoMs: 1_000 }] }),
     ['restored'],
   ],
-  ['settings-differ', 'intended', raised(DIFFER), ['lb-2', 'acme.email']],
-  ['settings-differ', 'error', raised({ ...DIFFER, isSharing: true }), ['a move']],
   ['alone', 'error', ring({ isAlone: true }), ['lb-1']],
   [
     'partition',

@@ -1,7 +1,6 @@
 /** Joins the alerts that other modules raise. Each module owns their codes, fields and words. */
 import { CERTIFICATE_ALERTS, type CertificateAlert } from '../../../../balancer/acme/sentences.ts'
 import { RING_ALERTS, type RingAlert } from '../../../../cluster/node/sentences.ts'
-import { CONFIG_ALERTS, type ConfigAlert } from './configuration.ts'
 import { DRAIN_ALERTS, type DrainAlert } from '../../../../balancer/drain/sentences.ts'
 import { BALANCER_ALERTS, type BalancerAlert } from '../../../../balancer/haproxy/sentences.ts'
 import { REGISTRY_ALERTS, type RegistryAlert } from '../../../../balancer/providers/sentences.ts'
@@ -25,7 +24,6 @@ export type ModuleAlert =
   | ServiceAlert
   | FirewallAlert
   | BalancerAlert
-  | ConfigAlert
   | CertificateAlert
   | AddressProblem
   | HookFailure
@@ -42,7 +40,6 @@ export const RAISED_ALERTS = {
   ...SUPERVISOR_ALERTS,
   ...FIREWALL_ALERTS,
   ...BALANCER_ALERTS,
-  ...CONFIG_ALERTS,
   ...CERTIFICATE_ALERTS,
   ...ADDRESS_ALERTS,
   ...ROUTE_ALERTS,

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh test/package/site.sh        (npm run test:package -- site)
+# sh test/package/by-hand.sh        (npm run test:package -- by-hand)
 #
 # Sets up a site on two bare Debian 12 machines, by hand, and prints what a person would see. Then it
 # adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
@@ -26,12 +26,14 @@ done
 
 start=$(date +%s)
 type_on lb-1 'apt-get install -q -y /mnt/muster.deb'
-type_on lb-1 'muster init --balancer --domain example.org'
+type_on lb-1 'muster init --balancer'
 join=$(grep -m 1 '^echo .* muster init --join' "$SITE_FILES/output")
 balancer_key=$(grep -m 1 '^echo .* --balancer' "$SITE_FILES/output" | cut -d ' ' -f 3)
+web_balancer '' example.org | apply_on lb-1
 type_on web-1 'apt-get install -q -y /mnt/muster.deb'
 type_on web-1 'apt-get install -q -y nodejs'
-type_on web-1 "$join --run 'node app.js' --dir /srv/app"
+type_on web-1 "$join"
+web_service 'node app.js' | apply_on web-1
 printf '\n[%s s] visitor$ curl https://example.org/\n' $(($(date +%s) - start))
 curl -sSk https://10.0.0.100:15000/roots/0 >"$SITE_FILES/root.crt"
 curl -sS -m 10 --cacert "$SITE_FILES/root.crt" https://example.org/ | tee "$SITE_FILES/answer"
@@ -57,7 +59,8 @@ under_load 10.0.0.1 web-1 'muster restart web'
 under_load 10.0.0.1 lb-1 "$restart"
 under_load 10.0.0.1 web-1 "$restart"
 
-"$on" web-2 "apt-get install -q -y /mnt/muster.deb nodejs >/dev/null && $join --run 'node app.js' --dir /srv/app"
+"$on" web-2 "apt-get install -q -y /mnt/muster.deb nodejs >/dev/null && $join"
+web_service 'node app.js' | apply_on web-2
 
 # --- a balancer that had a HAProxy before ------------------------------------------------------------------------------
 
