@@ -67,10 +67,11 @@ function isWrongType(issue: Issue): boolean {
   return issue.path.length === 0 && (issue.code === 'invalid_type' || issue.code === 'invalid_value')
 }
 
-/** Keys that people try, although no similar key exists. A Procfile has `release`. */
+/** Keys that people try, although no similar key exists. A Procfile has `release`, and Compose `replicas`. */
 const SYNONYMS = new Map([
   ['release', 'pre_deploy'],
   ['release_timeout', 'pre_deploy_timeout'],
+  ['replicas', 'scale'],
 ])
 
 function unknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {

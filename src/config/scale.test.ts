@@ -16,13 +16,23 @@ test('a number for scale means exactly that many, and the service is one templat
   ])
 })
 
+test('scale.per_host gives this host exactly that many replicas, which may write to a volume', () => {
+  const specs = servicesOf('{ web: { image: x, volumes: ["a:/a"], scale: { per_host: 2 } } }')
+  expect(specs.map(({ name, scale }) => [name, scale])).toEqual([
+    ['web', undefined],
+    ['web.2', undefined],
+  ])
+})
+
 test('a container with scale may have volumes that it only reads', () => {
   const [web] = servicesOf('{ web: { image: x, volumes: ["a:/a:ro", "b:/b:ro,z"], scale: 2 } }')
   expect(web?.ownsData).toBe(false)
 })
 
 test.for([
-  [`{ web: { ${WEB}, scale: 3, replicas: 1 } }`, 'Write only one of them'],
+  [`{ web: { ${WEB}, scale: { per_host: 2, max: 3 } } }`, 'Write only one of them'],
+  [`{ web: { ${WEB}, scale: { per_host: 2, concurrency: 3 } } }`, 'Write only one of them'],
+  [`{ web: { ${WEB}, replicas: 2 } }`, 'unknown key "replicas" in services.web; did you mean "scale"?'],
   [
     '{ web: { image: x, volumes: ["data:/data"], scale: 2 } }',
     'would leave the data in data:/data behind',

@@ -117,14 +117,14 @@ test('behind a balancer that reads only Consul, restarts, fewer replicas and a s
   const pools = { web: { check: LONG_TIMEOUT_CHECK, from: { consul: 'web' } } }
   tier.balancer({}, { providers }, undefined, { pools })
   const fixed = server(tier, consul, 2)
-  const replicas = server(tier, consul, 3, { port: 'auto', replicas: 2 })
+  const replicas = server(tier, consul, 3, { port: 'auto', scale: { per_host: 2 } })
   await untilListed(consul, 3)
   await untilAnswering(tier, 'web-2', 'web-3')
   const load = loadOn(tier)
 
   await tier.ask(fixed, 'restart', 'web')
   await tier.ask(replicas, 'restart', 'web')
-  await apply(tier, replicas, '"replicas": 2', '"replicas": 1')
+  await apply(tier, replicas, '"per_host": 2', '"per_host": 1')
   await untilListed(consul, 2)
   await tier.signal('web-2', 'TERM')
   await fixed.process.exited
@@ -234,7 +234,13 @@ test('each container of a service without a pool is announced at a port that ans
   await using engine = await TestEngine.start()
   await using tier = Tier.ofAgents()
   const consul = await Consul.start(tier)
-  const web = { image: IMAGE, command: 'httpd -f -p 80', port: 80, replicas: 2, register: 'consul' }
+  const web = {
+    image: IMAGE,
+    command: 'httpd -f -p 80',
+    port: 80,
+    scale: { per_host: 2 },
+    register: 'consul',
+  }
   const agent = tier.muster('web-2', 2, {
     docker: { socket: engine.socket },
     providers: { consul: { address: consul.address } },

@@ -1,6 +1,5 @@
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import { HOST_REPLICAS_MAX } from '../../base/tools/index.ts'
 import {
   conflict,
   count,
@@ -17,7 +16,7 @@ import {
 } from '../../base/tools/schema.ts'
 import { bytes, containerKeys, pairs } from './container-schema.ts'
 import { mayEnd } from './ends.ts'
-import { type ServiceScale, serviceScale } from './scale-schema.ts'
+import { type ServiceScale, serviceScale, splitScale } from './scale-schema.ts'
 import { isWritable } from './volumes.ts'
 import { hasClosedQuotes } from './words.ts'
 
@@ -327,19 +326,11 @@ export const service = settings({
       'Maximum memory of an instance with all its processes, such as `512m`. Near it, the instance is replaced ([more](../guides/services.md#a-limit-for-memory)).',
     ),
   ...containerKeys,
-  replicas: z
-    .int('takes a whole number')
-    .min(1)
-    .max(HOST_REPLICAS_MAX)
-    .optional()
-    .describe(
-      'The number of instances on this host. They are called `web`, `web.2`, `web.3` … Needs an image, or `port: auto`. Default 1.',
-    ),
   scale: serviceScale
     .optional()
     .describe(
       'The number of replicas in the whole ring, shared by the hosts that have this service ([scaling.md](../guides/scaling.md)). ' +
-        '`3`: exactly three. With `min` and `max`, the number follows the traffic.',
+        '`3`: exactly three. With `min` and `max`, the number follows the traffic. Without `scale`, each of these hosts runs one.',
     ),
 }).transform((given, context) => {
   const report = (key: string[], message: string) => context.issues.push(conflict(key, message))
@@ -367,14 +358,14 @@ export const service = settings({
   }
   const hasFixedPort =
     image === undefined ? port !== 'auto' : ports.some(mapping => mapping.outside !== undefined)
-  const { replicas = 1, scale } = given
+  const { shared: scale, perHost } = splitScale(given.scale)
   if (scale !== undefined)
     for (const problem of scaleProblems({ ...given, scale })) report(['scale'], problem)
   if (scale !== undefined && mayEnd(given.restart))
     report(['restart'], '"scale" keeps a number of replicas running, so they are always restarted')
-  if (replicas > 1 && hasFixedPort)
+  if (perHost > 1 && hasFixedPort)
     report(
-      ['replicas'],
+      ['scale', 'per_host'],
       image === undefined
         ? 'needs `port: auto`'
         : 'several instances cannot have the same port of the host',
@@ -392,27 +383,22 @@ export const service = settings({
   if (given.ready !== undefined && (fd ?? healthcheck) === undefined && !hasPort)
     report(['ready'], 'needs a "port", here or in the service')
   const env = { ...environment, ...given.env }
-  return { ...given, command, env, replicas, ready: given.ready ?? ready.parse({}) }
+  return { ...given, command, env, ready: given.ready ?? ready.parse({}) }
 })
 
 export type ServiceSettings = z.output<typeof service>
 
 function scaleProblems(given: {
   readonly scale: ServiceScale
-  readonly replicas?: number | undefined
   readonly pool?: string | undefined
   readonly volumes?: readonly string[] | undefined
 }): string[] {
-  const { scale, replicas, pool, volumes = [] } = given
+  const { scale, pool, volumes = [] } = given
   const problems = volumes
     .filter(isWritable)
     .map(
       volume =>
-        `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or use "replicas" instead`,
-    )
-  if (replicas !== undefined)
-    problems.push(
-      '"scale" is the number in the whole ring, and "replicas" the number on this host. Write only one of them',
+        `replicas move between hosts, and would leave the data in ${volume} behind. Add ":ro" to the volume, or write "scale: { per_host: N }"`,
     )
   if (pool === undefined && scale.min < scale.max)
     problems.push(

@@ -1,6 +1,7 @@
 import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { HOST_REPLICAS_MAX, isLoopback, type ProbeTarget } from '../../base/tools/index.ts'
+import { type ServiceScale, splitScale } from './scale-schema.ts'
 import type { ServiceSettings } from './schema.ts'
 import { isWritable } from './volumes.ts'
 
@@ -14,7 +15,9 @@ export type Owner = string
  * A service to run: its settings, plus options that are not in `muster.yaml`. A service with `scale` is
  * only a template. Its replicas run once `Supervisor.addReplica` has added them.
  */
-export type ServiceSpec = Omit<ServiceSettings, 'port' | 'replicas'> & {
+export type ServiceSpec = Omit<ServiceSettings, 'port' | 'scale'> & {
+  /** Undefined for `scale.per_host`: each of those replicas has a specification of its own. */
+  readonly scale?: ServiceScale | undefined
   /** The service's name. The names of its files begin with it. */
   readonly name: string
   /** The application whose release has this service. Undefined for a service of the operator. */
@@ -70,14 +73,16 @@ export interface ServiceEndpoint {
 
 /** @param ip the address for the readiness probe if the settings have none */
 export function specOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec {
-  const { port, replicas, ...others } = settings
+  const { port, scale, ...others } = settings
+  const { shared, perHost } = splitScale(scale)
   const containerPort = settings.image === undefined || port === 'auto' ? undefined : port
   const hostPort = containerPort === undefined ? port : hostPortOf(settings)
   const hasAutoPort = hostPort === 'auto'
   // Two instances of a database must not use one folder. With several replicas, they do so anyway.
-  const ownsData = replicas === 1 && settings.volumes?.some(isWritable) === true
+  const ownsData = perHost === 1 && settings.volumes?.some(isWritable) === true
   return {
     ...others,
+    ...(shared && { scale: shared }),
     name,
     ip: settings.ip ?? ip,
     ...(isLoopback(settings.ip ?? '') && { isOnLoopback: true }),
@@ -88,10 +93,10 @@ export function specOf(name: string, settings: ServiceSettings, ip: string): Ser
   }
 }
 
-/** Returns the specifications of all instances of a service: `web`, `web.2`, `web.3` … With `scale`, only the template. */
+/** Returns the specifications of all instances of a service: `web`, `web.2`, `web.3` … For replicas that the hosts share, only the template. */
 export function replicasOf(name: string, settings: ServiceSettings, ip: string): ServiceSpec[] {
   const first = specOf(name, settings, ip)
-  return Array.from({ length: settings.replicas }, (_, index) =>
+  return Array.from({ length: splitScale(settings.scale).perHost }, (_, index) =>
     replicaSpec(first, replicaName(name, index + 1)),
   )
 }

@@ -44,6 +44,13 @@ test('an outdated host keeps its servers and its database, but no worker', () =>
   expect(Object.keys(settings({ hasWorkers: false }).services)).toEqual(['web', 'db'])
 })
 
+test('an outdated host stops a worker with scale.per_host, and leaves shared replicas to placement', () => {
+  const services = { fixed: { scale: { per_host: 2 } }, shared: { scale: 2 } }
+  const release = { ...releaseOf(1, 'a'), databases: [], settings: { services } } as Release
+  const layer = { complete: 'old', databases: 'old', hasWorkers: false } as const
+  expect(Object.keys(settingsOf(layer, () => release).services)).toEqual(['shared'])
+})
+
 test('a new host restarts no database, but a new image does', () => {
   expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(1, 'b'))).toEqual([])
   expect(touchedDatabases(releaseOf(1, 'a'), releaseOf(2, 'a'))).toEqual(['db'])

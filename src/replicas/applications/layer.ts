@@ -86,12 +86,18 @@ function isPulled({ image }: Service): boolean {
 
 /** Balancers keep outdated servers out of traffic, and placement stops outdated replicas. Nobody else stops a worker. */
 function isWorker(service: Service): boolean {
-  return service['pool'] === undefined && service['scale'] === undefined && !isPulled(service)
+  const isPlaced = service['scale'] !== undefined && perHostOf(service) === undefined
+  return service['pool'] === undefined && !isPlaced && !isPulled(service)
+}
+
+function perHostOf({ scale }: Service): unknown {
+  return (scale as { readonly per_host?: unknown } | undefined)?.per_host
 }
 
 /** True if no instance is replaced for the difference between two services. */
 function isSame(a: Service | undefined, b: Service | undefined): boolean {
-  const relevant = (service: Service | undefined) => service && { ...service, allow_from: 0, scale: 0 }
+  const relevant = (service: Service | undefined) =>
+    service && { ...service, allow_from: 0, scale: perHostOf(service) }
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 

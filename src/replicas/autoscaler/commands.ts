@@ -63,7 +63,7 @@ export function requireReplicas(
     serf.members().some(({ tags }) => poolsIn(tags).includes(name))
   throw new NotFoundError(
     exists
-      ? say`${name} has no \`scale\`, so each host runs its own number of it. To share one number, add \`scale: 3\` to the service on its hosts, and run ${shell`muster apply`} there${others}`
+      ? say`${name} has no \`scale\` for the cluster, so each host runs its own number of it. To share one number, write \`scale: 3\` in the service on its hosts, and run ${shell`muster apply`} there${others}`
       : say`no host or balancer in the ring has \`scale\` for ${quote(name)}${hintFor(name, names) || others}`,
   )
 }

@@ -93,7 +93,7 @@ test('containers are replaced 20 times without losing a request', { tags: ['long
 async function replaceContainers(times: number): Promise<void> {
   await using tier = await Tier.open(await hosts())
   const balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
-  const web = hostOf(tier, { replicas: 2 })
+  const web = hostOf(tier, { scale: { per_host: 2 } })
   const untilServers = (count: number) =>
     eventually(
       () => balancer.status(),

@@ -73,7 +73,7 @@ test('replicas have names of their own, and are found by the common one', () => 
     image: 'shop',
     pool: 'web',
     port: 80,
-    replicas: 3,
+    scale: { per_host: 3 },
     networks: ['shop'],
   })
   const specs = replicasOf('web', settings, '10.0.0.2')
@@ -94,7 +94,7 @@ test.each([
   [{ image: 'x', ports: ['99999:80'] }, 'ports'],
   [{ image: 'x', ports: ['127.0.0.256:80:80'] }, 'ports'],
   [{ image: 'x y' }, 'image'],
-  [{ command: 'x', port: 80, replicas: 2 }, 'replicas'],
+  [{ command: 'x', port: 80, scale: { per_host: 2 } }, 'scale'],
 ])('the settings %j have an error at %s', (settings, path) => {
   const { error } = service.safeParse(settings)
   expect(error?.issues.map(issue => issue.path[0])).toContain(path)
