@@ -12,10 +12,6 @@ export const command: CommandSpec = {
     option('--keys', 'add (a), stop (s) and kill (k) three servers by hand, until q'),
     option('--check', 'add, stop and kill servers without a terminal, then print a table'),
     option('--template <NAME>', "HAProxy's template: slots, named or classic (default: slots)"),
-    option(
-      '--engine <NAME>',
-      'who gossips: muster, or a real serf agent beside each agent (default: muster)',
-    ),
     option('--seconds <N>', 'length of the check, 35 to 3600 (default: 60)'),
     option('--rate <N>', 'requests per second, 1 to 5000 (default: with --keys 50, with --check 600)'),
     option(`${GUARD_FLAG} <RUN_AND_DIRECTORY...>`, 'clean up after another demo').hideHelp(),

@@ -75,7 +75,7 @@ test.each([
   [['--template', 'x'], '--template: "x" is none of slots, named, classic'],
   [['--seconds', '1'], '--seconds: "1" is not a whole number from 35'],
   [['--rate', 'x'], '--rate: "x" is not a whole number'],
-  [['--engine', 'serf'], '--engine is for --check and --keys'],
+  [['--template', 'named'], '--template is for --check and --keys'],
   [['--check', '--keys'], 'give only one of --check and --keys'],
   [['--nope'], "unknown option '--nope'"],
 ])('the demo refuses %j before it starts anything', async (args, error) => {

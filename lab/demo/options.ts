@@ -3,8 +3,7 @@ import { toInteger } from '../../src/cli/options/to-integer.ts'
 import { type Format, formatOf, type OutputOptions } from '../../src/cli/output/output.ts'
 import { UsageError } from '../../src/cli/output/usage-error.ts'
 
-const SETTINGS = ['template', 'engine', 'seconds', 'rate'] as const
-const ENGINES = ['muster', 'serf'] as const
+const SETTINGS = ['template', 'seconds', 'rate'] as const
 const TEMPLATES = ['slots', 'named', 'classic'] as const
 
 /** The checked options of `muster demo`. */
@@ -14,8 +13,6 @@ export interface DemoOptions {
   /** The user adds, stops and kills servers. With neither this nor `check`, the demo tells its story. */
   readonly keys: boolean
   readonly template: (typeof TEMPLATES)[number]
-  /** `muster`: the agents gossip. `serf`: a real Serf agent beside each agent does. */
-  readonly engine: (typeof ENGINES)[number]
   /** Length of the check. Each of its seven acts needs about five seconds. */
   readonly seconds: number
   readonly ratePerSecond: number
@@ -44,7 +41,6 @@ export function demoOptions(typed: TypedOptions): DemoOptions {
     keys,
     output,
     template: toChoice('--template', typed.template ?? 'slots', TEMPLATES),
-    engine: toChoice('--engine', typed.engine ?? 'muster', ENGINES),
     seconds: toInteger('seconds', typed.seconds ?? '60', 35, 3600),
     ratePerSecond: toInteger('rate', typed.rate ?? (check ? '600' : '50'), 1, 5000),
   }

@@ -38,9 +38,9 @@ async function demonstrate(options: DemoOptions, signal: AbortSignal): Promise<n
   await using scope = new Scope()
   if (!options.check && !options.keys)
     return await tellStory({ scope, clock, random: systemRandom }, signal)
-  const { engine, template } = options
+  const { template } = options
   const tier = await openTier(
-    { engine, template, servers: SERVERS },
+    { template, servers: SERVERS },
     { scope, clock, random: systemRandom, say },
     signal,
   )
@@ -71,8 +71,8 @@ async function check(
 ): Promise<number> {
   raisePriority()
   const { version = 'unknown' } = (await tier.balancerAgent.status()).balancer?.haproxy ?? {}
-  const { seconds, ratePerSecond, template, engine } = options
-  const settings = `template ${template}, engine ${engine}, HAProxy ${version}`
+  const { seconds, ratePerSecond, template } = options
+  const settings = `template ${template}, HAProxy ${version}`
   say(`checking for ${seconds} s at ${ratePerSecond} requests a second, ${settings}`)
   const startedAtMs = clock.nowMs()
   const acts = await performActs({ tier, load, clock, say }, options, signal)

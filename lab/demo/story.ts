@@ -43,7 +43,7 @@ export async function tellStory(
 ): Promise<number> {
   // The link comes first, and it has the port. So nothing is said about ports that are taken.
   const say = () => {}
-  const tier = await emptyTier({ engine: 'muster', servers: HOSTS }, { ...deps, say })
+  const tier = await emptyTier({ servers: HOSTS }, { ...deps, say })
   const dashboardPort = await freePort('the dashboard', DASHBOARD_PORT, [tier.ip(1)], [], say)
   const story = new Story(tier, new StoryRing(tier, dashboardPort, deps.random), deps, signal)
   const objections = await story.tell()

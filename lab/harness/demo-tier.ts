@@ -21,7 +21,7 @@ import {
 import { get } from './get.ts'
 import { carefulTemplate, handWrittenTemplate } from './demo-templates.ts'
 import { MARK, processesWith, sweep } from './leftovers.ts'
-import { programPath, WEBAPP } from './programs.ts'
+import { WEBAPP } from './programs.ts'
 import type { TestProcess } from './test-process.ts'
 import { canListen } from './ports.ts'
 import { untilGone } from './processes.ts'
@@ -32,7 +32,6 @@ export interface DemoConfig {
   /** Marks all processes of this demo. */
   readonly run: string
   readonly ports: Ports
-  readonly engine: 'muster' | 'serf'
   /** Web servers end on SIGTERM at once, even during a request. */
   readonly diesAtOnce: boolean
 }
@@ -51,8 +50,6 @@ export interface DemoServer {
   agent: TierAgent
   /** The web server, if no agent supervises it. */
   readonly plain: TestProcess | undefined
-  /** The Serf agent of the host, with `engine: serf`. */
-  readonly gossiper: TestProcess | undefined
 }
 
 /** A variable that an agent of `addHost` passes on to all its processes. */
@@ -119,7 +116,6 @@ export class DemoTier extends Tier {
     if (template === 'classic')
       writeFileSync(this.#templatePath, handWrittenTemplate({ site, stats, webPort: this.ports.web }))
     else if (template === 'file' && !existsSync(this.#templatePath)) this.writeTemplate(0)
-    if (this.#config.engine === 'serf' && this.#balancer === undefined) this.#startSerf('balancer', 1)
     const haproxy = join(this.directory, 'haproxy')
     this.#balancer = this.muster('balancer', 1, {
       node: { tags: { role: 'balancer' } },
@@ -152,12 +148,12 @@ export class DemoTier extends Tier {
 
   /** Starts one more server with its agent. A taken address is skipped. */
   async addServer(): Promise<DemoServer> {
-    const { host, name, gossiper } = await this.#nextServer()
+    const { host, name } = await this.#nextServer()
     const agent = this.muster(name, host, {
       cluster: this.#clusterOf(host),
       services: this.services(name, host),
     })
-    return this.#added({ name, host, agent, plain: undefined, gossiper })
+    return this.#added({ name, host, agent, plain: undefined })
   }
 
   /**
@@ -165,11 +161,11 @@ export class DemoTier extends Tier {
    * plain Serf agent.
    */
   async addPlainServer(): Promise<DemoServer> {
-    const { host, name, gossiper } = await this.#nextServer()
+    const { host, name } = await this.#nextServer()
     const plain = this.run(`${name}-web`, [process.execPath, WEBAPP], this.webEnv(name, host), host)
     const node = { tags: this.#plainTags(1) }
     const agent = this.muster(name, host, { node, cluster: this.#clusterOf(host) })
-    return this.#added({ name, host, agent, plain, gossiper })
+    return this.#added({ name, host, agent, plain })
   }
 
   /** Changes the tag `weight` of a plain server: writes its agent's file and sends SIGHUP. */
@@ -293,9 +289,6 @@ export class DemoTier extends Tier {
     this.#forget(server)
     signalProcess(server.agent.process.identity, 'SIGTERM')
     await server.agent.process.exited
-    if (server.gossiper === undefined) return
-    signalProcess(server.gossiper.identity, 'SIGINT') // Serf leaves on SIGINT, and not on SIGTERM
-    await server.gossiper.exited
   }
 
   /**
@@ -317,7 +310,7 @@ export class DemoTier extends Tier {
   async killServer(server: DemoServer): Promise<void> {
     const web = await this.webOf(server)
     this.#forget(server)
-    const all = [server.agent.process.identity, server.gossiper?.identity, web].filter(
+    const all = [server.agent.process.identity, web].filter(
       identity => identity !== undefined,
     )
     for (const identity of all) signalProcess(identity, 'SIGKILL')
@@ -390,37 +383,20 @@ export class DemoTier extends Tier {
     if (index >= 0) this.servers.splice(index, 1)
   }
 
-  /**
-   * Finds the next host whose ports are free, and starts its Serf agent with `engine: serf`.
-   */
-  async #nextServer(): Promise<Pick<DemoServer, 'name' | 'host' | 'gossiper'>> {
-    const { web, gossip, rpc } = this.ports
+  /** Finds the next host whose ports are free. */
+  async #nextServer(): Promise<Pick<DemoServer, 'name' | 'host'>> {
+    const { web, gossip } = this.ports
     while (this.#nextHost < HOST_LAST) {
       const host = this.#nextHost++
-      const free = await Promise.all([web, gossip, rpc].map(port => canListen(this.ip(host), port)))
-      if (!free.every(Boolean)) continue
-      const name = `web-${host - 1}`
-      return {
-        name,
-        host,
-        gossiper: this.#config.engine === 'serf' ? this.#startSerf(name, host) : undefined,
-      }
+      const free = await Promise.all([web, gossip].map(port => canListen(this.ip(host), port)))
+      if (free.every(Boolean)) return { name: `web-${host - 1}`, host }
     }
     throw new Error('this machine has no free loopback address left')
   }
 
-  /** The section `cluster` of an agent: its own gossip, or the Serf agent of its host. */
+  /** The section `cluster` of an agent. */
   #clusterOf(host: number): object {
-    const encrypt = this.#ringKey
-    if (this.#config.engine === 'serf') return { engine: 'serf', bind: undefined, encrypt }
-    return { encrypt, rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
-  }
-
-  #startSerf(name: string, host: number): TestProcess {
-    const rpc = `${this.ip(host)}:${this.ports.rpc}`
-    const joined = host === 1 ? [] : [`-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
-    const flags = [`-node=${name}`, `-bind=${this.gossip(host)}`, `-rpc-addr=${rpc}`, ...joined]
-    return this.run(`${name}-serf`, [programPath('serf'), 'agent', ...flags], {}, host)
+    return { encrypt: this.#ringKey, rpc: false, join: host === 1 ? [] : [this.gossip(1)] }
   }
 
   /** Changes an agent's configuration file, and tells the agent. */

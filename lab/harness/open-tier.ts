@@ -6,10 +6,9 @@ import { withDeadline } from './deadline.ts'
 import { get } from './get.ts'
 import { startGuard } from './leftovers.ts'
 import { freePorts } from './ports.ts'
-import { type DemoConfig, DemoTier, type TierTemplate } from './demo-tier.ts'
+import { DemoTier, type TierTemplate } from './demo-tier.ts'
 
 export interface TierOptions {
-  readonly engine: DemoConfig['engine']
   readonly template: TierTemplate
   /** The number of servers at the start. */
   readonly servers: number
@@ -63,7 +62,7 @@ export async function openTier(
 
 /** Finds free ports for a tier, and starts no agent. All that it starts later ends as with `openTier`. */
 export async function emptyTier(
-  options: Pick<TierOptions, 'engine' | 'servers' | 'diesAtOnce'>,
+  options: Pick<TierOptions, 'servers' | 'diesAtOnce'>,
   { scope, clock, random, say }: TierDeps,
 ): Promise<DemoTier> {
   const ips = Array.from({ length: options.servers + 4 }, (_, i) => `127.0.0.${i + 1}`)
@@ -72,8 +71,8 @@ export async function emptyTier(
     join(tmpdir().length > DIRECTORY_BYTES_MAX ? '/tmp' : tmpdir(), 'muster-demo-'),
   )
   const run = Buffer.from(random.bytes(8)).toString('hex')
-  const { engine, diesAtOnce = false } = options
-  const tier = new DemoTier({ directory, run, ports, engine, diesAtOnce }, clock)
+  const { diesAtOnce = false } = options
+  const tier = new DemoTier({ directory, run, ports, diesAtOnce }, clock)
   scope.defer(startGuard(tier.program, run, directory))
   return scope.use(tier)
 }

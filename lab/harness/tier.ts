@@ -252,8 +252,7 @@ export class Tier implements AsyncDisposable {
   ): TierAgent {
     const directory = join(this.directory, name)
     mkdirSync(directory, { recursive: true })
-    // With `engine: serf`, the real Serf agent has the key.
-    const hasKey = ['keyring', 'engine'].some(setting => setting in (config.cluster ?? {}))
+    const hasKey = 'keyring' in (config.cluster ?? {})
     const whole = {
       ...config,
       node: { name, ...config.node },

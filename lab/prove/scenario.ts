@@ -29,7 +29,6 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
   const own = scenario === 'haproxy' ? { ownHaproxy: haproxyProgram() } : {}
   const { template = script.template } = options
   const tierOptions = {
-    engine: 'muster',
     template,
     servers: SERVERS,
     plainServer: hasWeights,

@@ -32,7 +32,7 @@ export async function statusOf(deps: StatusDeps): Promise<AgentStatus> {
   const { node, pid, serf, supervisor, balancing, sources } = deps
   const { alerts, missing, scale } = await quickReport(sources)
   const members = { alive: 0, leaving: 0, left: 0, failed: 0 }
-  // Only a real Serf agent (`engine: serf`) reports `none`, which is not counted.
+  // `none` exists only on the wire. No member in the list has it.
   for (const { status } of serf.members()) if (status !== 'none') members[status]++
   const services = supervisor.services().map(service => serviceReport(service, sources.clock.wallMs()))
   const certificates = sources.certificates().map(certificateReport)

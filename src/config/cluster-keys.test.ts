@@ -9,7 +9,6 @@ const KEY = Buffer.alloc(32, 7).toString('base64')
 
 /** For every key of `cluster` something other than its default. */
 const SAMPLES: Readonly<Record<string, unknown>> = {
-  engine: 'serf',
   bind: '10.0.0.1:7000',
   advertise: '10.0.0.2:7000',
   interface: 'eth0',
@@ -76,9 +75,8 @@ test('the agent uses every setting of `cluster`', () => {
   const texts = readdirSync(src, { recursive: true, encoding: 'utf8' })
     .filter(name => name.endsWith('.ts') && !name.endsWith('.test.ts') && !name.startsWith('config/'))
     .map(name => readFileSync(`${src}${name}`, 'utf8'))
-  const { engine: _, ...gossip } = SAMPLES
   const told = Object.keys(
-    load(Object.fromEntries(Object.entries(gossip).filter(([key]) => key !== 'encrypt'))).cluster,
+    load(Object.fromEntries(Object.entries(SAMPLES).filter(([key]) => key !== 'encrypt'))).cluster,
   )
   const isRead = (key: string) => {
     const reading = new RegExp(
@@ -92,7 +90,6 @@ test('the agent uses every setting of `cluster`', () => {
 test('the agent reads the tags file at its start and refuses a file that is not a map of text', () => {
   expect(load({ tags_file: '/tags.json' }).node.tags).toEqual({ kept: 'yes' })
   expect(load({ tags_file: '/not-there-yet.json' }).node.tags).toEqual({})
-  expect(load({ tags_file: '/tags.json', engine: 'serf' })).toMatchObject({ node: { tags: {} } })
   const list = 'cluster.tags_file: /keyring.json: is not a JSON map of text to text'
   expect(() => load({ tags_file: '/keyring.json' })).toThrow(list)
 })

@@ -31,9 +31,6 @@ export type CompleteSettings = Omit<Settings, 'services' | 'balancer' | 'cluster
     readonly balancer?: CompleteBalancerSettings | undefined
   }
 
-/** The address where a Serf agent offers its RPC by default. */
-export const SERF_RPC: Address = { ip: '127.0.0.1', port: 7373 }
-
 /**
  * The longest path of a unix socket. Linux allows 108 bytes, and HAProxy adds a suffix while it binds.
  */
@@ -53,12 +50,10 @@ export function completeSettings(
   report: ProblemReporter,
 ): CompleteSettings {
   const { node, api, run_dir, state_dir, balancer } = settings
-  const sections = source as { readonly cluster: object }
   const socket = api.socket ?? `${run_dir}/agent.sock`
   checkPathLength('api.socket', socket, SOCKET_PATH_BYTES_MAX, report)
   checkPathLength('run_dir', run_dir, SOCKET_PATH_BYTES_MAX - SOCKET_NAME_BYTES, report)
   const cluster = clusterOf(settings, world, report)
-  if (cluster.engine === 'serf') checkRealSerf(cluster, sections.cluster, report)
   checkAcme(settings, report)
   checkSharedAddresses(settings, cluster, report)
   checkPoolScales(settings, report)
@@ -105,7 +100,7 @@ function envFilesOf(
 
 function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReporter) {
   const { cluster, state_dir } = settings
-  const { engine, join, retry_join, advertise } = cluster
+  const { join, retry_join, advertise } = cluster
   const { keys, keyring } = readKeys(settings, world, report)
   if ((cluster.retry_max ?? 0) > 0)
     report.warn('cluster.retry_max has no effect: muster tries to join for ever')
@@ -119,41 +114,15 @@ function clusterOf(settings: Settings, world: ConfigWorld, report: ProblemReport
     ...cluster,
     join: [...new Set([...join, ...retry_join])],
     bind,
-    rpc: cluster.rpc ?? (engine === 'serf' && SERF_RPC),
+    rpc: cluster.rpc ?? false,
     advertise: advertise && { ip: advertise.ip, port: advertise.port || bind.port },
     keys,
     keyring,
     balancer_key: readBalancerKey(settings, keys, report),
-    tags_file: engine === 'serf' ? undefined : cluster.tags_file, // Serf's own agent keeps the tags
     snapshot: cluster.snapshot ?? `${state_dir}/serf.snapshot`,
     retry_interval: atLeast1s('retry_interval'),
     broadcast_timeout: atLeast1s('broadcast_timeout'),
   }
-}
-
-/** The settings of `cluster` that have an effect if a real Serf agent is the gossip backend. */
-const REAL_SERF_KEYS = [
-  'engine',
-  'encrypt',
-  'rpc',
-  'rpc_auth',
-  'join',
-  'retry_join',
-  'retry_interval',
-  'replay',
-]
-
-function checkRealSerf(
-  { rpc }: Pick<ClusterSettings, 'rpc'>,
-  section: object,
-  report: ProblemReporter,
-): void {
-  if (rpc === false) report.problem('cluster.rpc', 'must be an address with cluster.engine: serf')
-  const ignored = Object.keys(section).filter(key => !REAL_SERF_KEYS.includes(key))
-  if (ignored.length === 0) return
-  report.warn(
-    `cluster: ${ignored.join(', ')} has no effect with cluster.engine: serf; configure the serf agent`,
-  )
 }
 
 function checkDiscovery(
@@ -200,7 +169,7 @@ function tagsOf(
   world: ConfigWorld,
   report: ProblemReporter,
 ): Record<string, string> {
-  const { tags_file, engine } = cluster
+  const { tags_file } = cluster
   if (tags_file !== undefined && Object.keys(node.tags).length > 0)
     report.problem(
       'cluster.tags_file',
@@ -210,8 +179,7 @@ function tagsOf(
     report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.pool`)
   for (const key of scaledServicesIn(node.tags).map(localReplicasTag))
     report.problem('node.tags', `"${key}" is reserved for services; write services.<name>.scale`)
-  const usesTagsFile = tags_file !== undefined && engine === 'muster'
-  const tags = usesTagsFile ? readTagsFile(tags_file, world, report) : node.tags
+  const tags = tags_file === undefined ? node.tags : readTagsFile(tags_file, world, report)
   // Members find the balancers by this role.
   return balancer === undefined ? tags : withBalancerRole(tags)
 }
@@ -227,14 +195,12 @@ function checkPoolScales({ balancer, node }: Settings, report: ProblemReporter):
 
 function checkSharedAddresses(
   { balancer, api, node, services, run_dir }: Settings,
-  { keys, balancer_key, engine, bind, advertise }: CompleteSettings['cluster'],
+  { keys, balancer_key, bind, advertise }: CompleteSettings['cluster'],
   report: ProblemReporter,
 ): void {
   if (balancer === undefined || balancer.address.length === 0) return
   const problem = (sentence: string) => report.problem('balancer.address', sentence)
-  if (engine === 'serf')
-    problem('needs cluster.engine: muster, because the balancers talk to each other with its keys')
-  else if (keys === undefined || balancer_key === undefined)
+  if (keys === undefined || balancer_key === undefined)
     problem(
       'needs cluster.encrypt and cluster.balancer_key, so that no untrusted host can take it. Make each with muster keygen',
     )

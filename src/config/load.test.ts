@@ -386,15 +386,6 @@ test('no part of the configuration can be changed after loading', () => {
   expect(Object.isFrozen(config.services[0]?.restart)).toBe(true)
 })
 
-test('with cluster.engine: serf, gossip settings cause a warning, and `rpc` must be an address', () => {
-  const config = load('cluster: { engine: serf, bind: 10.0.0.1, rpc: 127.0.0.1:7374 }\n')
-  expect(config.cluster).toMatchObject({ engine: 'serf', rpc: { ip: '127.0.0.1', port: 7374 } })
-  expect(config.warnings.join()).toContain('cluster: bind has no effect with cluster.engine: serf')
-  expect(messageFor(() => load('cluster: { engine: serf, rpc: false }\n'))).toContain(
-    'cluster.rpc: must be an address',
-  )
-})
-
 test('a service cannot be called haproxy, and two services of a host cannot have the same port', () => {
   const service = 'command: a, pool: web, port: 3000'
   const message = messageFor(() =>

@@ -1,8 +1,8 @@
 import { isIPv6 } from 'node:net'
-import { formatAddress, messageOf, nearest } from '../base/tools/index.ts'
+import { messageOf, nearest } from '../base/tools/index.ts'
 import { checkAgainst } from './check.ts'
 import { COMMAND_SERVICE, COMMAND_VARIABLES, commandDefaults, commandSource } from './command.ts'
-import { type CompleteSettings, completeSettings, SERF_RPC } from './complete.ts'
+import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type ConfigWorld, systemWorld } from './drivers/world.ts'
 import { type Layers, readLayers } from './layers.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
@@ -82,7 +82,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const defaults = {
     ...commandDefaults(command, env),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
-    ...(input.serf === true && { cluster: { rpc: formatAddress(SERF_RPC) } }),
+    ...(input.serf === true && { cluster: { rpc: '127.0.0.1:7373' } }),
     // A Serf agent has no such port, and flags without a file are the way of a Serf agent.
     ...(isLikeSerf && { api: { peer_port: false } }),
   }

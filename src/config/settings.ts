@@ -32,7 +32,6 @@ const ROWS: readonly Row[] = [
   ['node.name', 'text', 'node', 'node_name', 'NAME', "unique name in the ring (the host's name)"],
   ['node.tags', 'tags', 'tag', 'tags', 'KEY=VALUE', 'tag of this node; repeatable'],
   ['node.tags', 'role', 'role', 'role', 'ROLE', 'deprecated: use -tag role=ROLE'],
-  ['cluster.engine', 'text', 'engine', '', 'NAME', 'muster or serf (muster); serf runs at -rpc-addr'],
   ['cluster.bind', 'text', 'bind', 'bind', 'ADDR', 'address for gossip (0.0.0.0:7946)'],
   ['cluster.advertise', 'text', 'advertise', 'advertise', 'ADDR', 'address that other members use'],
   ['cluster.interface', 'text', 'iface', 'interface', 'NAME', 'network interface to bind to'],

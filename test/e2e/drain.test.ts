@@ -8,7 +8,6 @@ import { apiRequest } from '../../src/cluster/api/index.ts'
 import { MUSTER } from '../../lab/harness/programs.ts'
 import { TestProcess } from '../../lab/harness/test-process.ts'
 import {
-  RING_KEY,
   askMany,
   LONG_TIMEOUT_CHECK,
   poolOf,
@@ -273,14 +272,13 @@ test.concurrent('muster leave is refused for the last server and the last balanc
   )
 })
 
-test.concurrent('a balancer confirms the drain of its own service, also with a real Serf agent as its gossip backend', async () => {
+test.concurrent('two balancers confirm a drain, and a balancer confirms the drain of its own service', async () => {
   await using tier = await Tier.open()
-  const serfAgent = await tier.serf('lb-1', 1, ['-tag', 'role=balancer', '-profile', 'local'])
-  const frontends = { http: { bind: `${tier.ip(2)}:8080`, pool: 'web' } }
-  const first = tier.muster('lb-1', 2, {
-    cluster: { engine: 'serf', rpc: serfAgent.rpc, encrypt: RING_KEY },
+  const frontends = { http: { bind: `${tier.ip(1)}:8080`, pool: 'web' } }
+  const first = tier.muster('lb-1', 1, {
+    cluster: LOCAL,
     balancer: {
-      stats: `${tier.ip(2)}:1936`,
+      stats: `${tier.ip(1)}:1936`,
       frontends,
       pools: { web: { check: CHECK } },
     },
@@ -297,7 +295,7 @@ test.concurrent('a balancer confirms the drain of its own service, also with a r
   })
   await plain(tier, 'web-11', 11)
   for (const lb of [first, second]) await untilReady(lb, ['lb-3', 'web-11'])
-  const drained = await muster(first, 'drain', 'web-11', '--reason', 'by way of serf')
+  const drained = await muster(first, 'drain', 'web-11', '--reason', 'a new disk')
   expect(drained.exit, drained.stderr).toBe(0)
   expect(drained.stderr).toContain('no request is open on')
   for (const lb of [first, second])

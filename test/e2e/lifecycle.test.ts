@@ -27,12 +27,12 @@ const stubborn = (pids: string) => [
   '-c',
   `trap 'echo asked >> ${pids}' TERM; echo $$ >> ${pids}; while :; do sleep 0.05; done`,
 ]
-/** In the middle of a start that does not end: its service runs, and it waits for a real Serf agent that is not there. */
+/** Starts an agent whose start does not end: its service runs, and it waits for a HAProxy that hangs. */
 async function startsFor(tier: Tier, services: object, pids: string): Promise<TierAgent> {
-  const agent = tier.muster('a', 1, {
-    cluster: { engine: 'serf', rpc: `${tier.ip(9)}:7373` },
-    services,
-  })
+  const haproxy = join(tier.directory, 'hanging-haproxy')
+  const script = `case " $* " in *" -db "*) exec sleep 3600 ;; esac; exec ${programPath('haproxy')} "$@"`
+  writeFileSync(haproxy, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  const agent = tier.muster('a', 1, { balancer: { haproxy }, services })
   await eventually(
     () => linesOf(pids),
     lines => lines.length === 1,
@@ -53,6 +53,7 @@ test.concurrent('a signal ends an agent that is still starting, a second one hur
   )
   await tier.signal('a', 'TERM')
   expect(await agent.process.exited).toBe(0)
+  expect(agent.process.output).not.toContain('the agent is up')
   await expect(tier.signal(Number(linesOf(pids)[0]), '0')).rejects.toThrow()
 })
 
@@ -93,6 +94,7 @@ test.concurrent('after SIGUSR2 during the start of an agent its services run on,
   const agent = await startsFor(tier, services, pids)
   await tier.signal('a', 'USR2')
   expect(await agent.process.exited).toBe(0)
+  expect(agent.process.output).not.toContain('the agent is up')
   const next = tier.muster('a', 1, { services })
   const status = await eventually(
     () => next.status(),

@@ -26,7 +26,7 @@ const MODULES = [
 const order: Record<string, readonly string[]> = {
   tools: ['.', 'drivers'],
   memberlist: ['wire', '.', 'drivers'],
-  serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'remote', 'drivers'],
+  serf: ['.', 'keys', 'core', 'snapshot', 'rpc', 'drivers'],
   joining: ['.', 'mdns'],
   outbound: ['.', 'drivers'],
   logs: ['.', 'drivers', 'shipping'],

@@ -23,7 +23,7 @@ while [ $# -gt 0 ]; do
     *) suites="$suites $1" && shift ;;
   esac
 done
-[ $# -gt 0 ] || set -- test/interop/*-interop.test.ts test/interop/better-than-serf.test.ts test/interop/gossip-backends.test.ts
+[ $# -gt 0 ] || set -- test/interop/*-interop.test.ts test/interop/better-than-serf.test.ts
 
 summary=
 path=$PATH

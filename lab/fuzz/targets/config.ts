@@ -75,7 +75,6 @@ const NAMES = [
   'log',
   'level',
   'event_handlers',
-  'engine: serf',
   'profile: wan',
   'retry_interval: 9999999h',
   'true',

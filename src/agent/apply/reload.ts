@@ -61,7 +61,7 @@ export function keyAlerts(
   { cluster: next }: AgentConfig,
 ): RaisedAlert[] {
   const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined) => a?.join() === b?.join()
-  if (next.engine === 'muster' && !isSame(ringKey, next.keys?.[0])) return [{ code: 'next-ring-key' }]
+  if (!isSame(ringKey, next.keys?.[0])) return [{ code: 'next-ring-key' }]
   const isSameBalancerKey = isSame(running.cluster.balancer_key, next.balancer_key)
   return isSameBalancerKey ? [] : [{ code: 'next-balancer-key' }]
 }

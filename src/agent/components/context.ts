@@ -3,7 +3,7 @@ import type { AgentConfig, Layers } from '../../config/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { OwnLog } from '../../host/logs/index.ts'
 import type { Keyring } from '../../gossip/memberlist/index.ts'
-import type { GossipBackend, Serf } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Components } from '../component.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
@@ -44,12 +44,7 @@ export interface NodeContext extends HostContext {
   readonly eventLog: EventLog
   readonly eventLogWriter: EventLogWriter
   readonly supervisor: Supervisor
-  readonly serf: GossipBackend
-  /**
-   * Muster's own gossip, which is the same object as `serf`. Undefined if a real Serf agent does the
-   * gossip.
-   */
-  readonly gossip: Serf | undefined
+  readonly serf: Serf
   readonly peers: Peers
   readonly state: SharedState
   /** The members as they count for replicas and deploys. Parts that count replicas use it instead of `serf`. */

@@ -5,8 +5,8 @@ import {
   KeyHistory,
   keyAlerts,
   pingBalancers,
-  startGossipBackend,
   startJoining,
+  startNodeGossip,
 } from '../../cluster/node/index.ts'
 import { NodeTags, TagsFile, untilStarted } from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
@@ -56,24 +56,22 @@ export async function startGossip(
   supervisor: Supervisor,
   tags: NodeTags,
 ): Promise<NewNode> {
-  const { scope, signal, components } = host
+  const { config, scope, signal, components } = host
   const firstTags = tags.all()
-  const keyHistory = new KeyHistory(host.config.state_dir)
-  const isKeyNew = await keyHistory.isNew(host.config.cluster.keys)
+  const keyHistory = new KeyHistory(config.state_dir)
+  const isKeyNew = await keyHistory.isNew(config.cluster.keys)
   if (isKeyNew) await discardLearnedFiles(host)
-  const { serf, gossip, keyring } = await startGossipBackend(
-    host.config,
+  const serf = await startNodeGossip(
+    config,
     { tags: firstTags, resetsSnapshot: isKeyNew },
     host,
     scope,
     signal,
   )
-  const joinsNow = gossip !== undefined // with `engine: serf`, this node is already in the ring
-  eventLogWriter.followMembers(serf, joinsNow, scope)
-  const earlyEvents = collectEarlyEvents(serf, joinsNow)
+  const { keyring } = serf.memberlist
+  eventLogWriter.followMembers(serf, scope)
+  const earlyEvents = collectEarlyEvents(serf)
   await keyHistory.follow(() => keyring?.keys ?? [], host, scope)
-  const node = serf.local().name // with `engine: serf`, it can differ from `node.name`
-  const config = { ...host.config, node: { ...host.config.node, name: node } }
   const backend = () => components.backend()
   const peers = await startPeers(config, { ...host, serf, ring: keyring, backend }, scope)
   components.add({
@@ -83,13 +81,11 @@ export async function startGossip(
   const { eventLog } = eventLogWriter
   const newNode = {
     ...host,
-    config,
-    node,
+    node: config.node.name,
     eventLog,
     eventLogWriter,
     supervisor,
     serf,
-    gossip,
     keyring,
     peers,
     tags,
@@ -115,19 +111,16 @@ export function handleEvents(node: NewNode): EventHandlers {
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
 }
 
-/**
- * Starts the server for Serf's RPC. It is not started if a real Serf agent does the gossip, because
- * that agent has its own.
- */
+/** Starts the server for Serf's RPC. */
 export async function listenForRpc(node: NewNode, agent: Agent): Promise<void> {
-  const { config, gossip, scope, signal, components } = node
+  const { config, scope, signal, components } = node
   components.add({ alerts: () => rpcAlerts(config) })
-  if (gossip !== undefined) await startRpc(config, { ...node, serf: gossip, agent }, scope, signal)
+  await startRpc(config, { ...node, agent }, scope, signal)
 }
 
 /** Joins the ring in the background. If the host's address changes, restarts the agent to join again. */
 export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing | undefined): void {
-  const { config, gossip, scope, components } = node
+  const { config, serf, scope, components } = node
   startJoining(
     config,
     {
@@ -137,9 +130,8 @@ export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing |
     },
     scope,
   )
-  if (gossip === undefined) return
-  pingBalancers(gossip, node, scope)
+  pingBalancers(serf, node, scope)
   const restart = () => agent.restart()
   const readConfig = () => node.readConfig(config.layers)
-  components.add({ alerts: followAddress(gossip.local().ip, { ...node, readConfig, restart }, scope) })
+  components.add({ alerts: followAddress(serf.local().ip, { ...node, readConfig, restart }, scope) })
 }

@@ -21,7 +21,7 @@ export async function startProviders(
   node: NodeContext,
   others: readonly Provider[],
 ): Promise<Providers | undefined> {
-  const { config, clock, serf, gossip, supervisor, scope } = node
+  const { config, clock, serf, supervisor, scope } = node
   if (config.balancer === undefined) return undefined
   const log = componentLog(node.log, 'balancer')
   const services = () => supervisor.services().map(({ spec }) => spec)
@@ -33,7 +33,7 @@ export async function startProviders(
       clock,
       log,
       serf,
-      memberlist: gossip?.memberlist,
+      memberlist: serf.memberlist,
       loopbackOf,
       completeDeploys: new CompleteReleases(node),
     },

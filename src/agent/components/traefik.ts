@@ -12,12 +12,12 @@ import type { NodeContext } from './context.ts'
  * uses it.
  */
 export async function feedTraefik(node: NodeContext, balancing: Balancing | undefined): Promise<void> {
-  const { config, clock, serf, gossip, peers, scope, components } = node
+  const { config, clock, serf, peers, scope, components } = node
   const { api, cluster, balancer } = config
   if (api.traefik === undefined) return
   const log = componentLog(node.log, 'agent')
   const members = new GossipProvider(
-    { clock, log, serf, completeDeploys: new CompleteReleases(node), memberlist: gossip?.memberlist },
+    { clock, log, serf, completeDeploys: new CompleteReleases(node), memberlist: serf.memberlist },
     scope,
   )
   if (balancer !== undefined) members.configure(balancer)

@@ -74,7 +74,7 @@ function foundWith(state: ServerStatus['state'], weight = 1): Pick<BalancerStatu
 test('the event log has every change of a member, with its previous state and the node that saw it', async () => {
   const writer = await started()
   const { serf, tell } = ringOf(memberOf('lb', 'alive'))
-  writer.followMembers(serf, true, scope)
+  writer.followMembers(serf, scope)
   tell({ kind: 'member-join', members: [memberOf('web-2', 'alive')] })
   tell({ kind: 'member-update', members: [memberOf('web-2', 'alive', { 'pool.web': '3000' })] })
   tell({ kind: 'member-failed', members: [memberOf('web-2', 'failed', { 'pool.web': '3000' })] })
@@ -101,7 +101,7 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
   const run = async (how: (writer: EventLogWriter, own: Scope) => Promise<void> | void) => {
     const own = new Scope()
     const writer = await started(own)
-    writer.followMembers(serf, true, own)
+    writer.followMembers(serf, own)
     await how(writer, own)
   }
   await run(async (writer, own) => {
@@ -116,7 +116,7 @@ test('the event log shows whether an agent was stopped, handed over, was killed 
   await run((_, own) => own[Symbol.asyncDispose]())
   await run(({ eventLog }) => eventLog.close()) // killed: no last word
   const last = await started()
-  last.followMembers(serf, true, scope)
+  last.followMembers(serf, scope)
   const agents = (await last.eventLog.read({ kinds: ['agent'] })).records as readonly {
     event?: string
     reason?: string

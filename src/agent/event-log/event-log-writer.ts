@@ -97,12 +97,8 @@ export class EventLogWriter {
     this.eventLog.append({ kind: 'outlier', detector, what, pool, server, why: { ...change } })
   }
 
-  /**
-   * Records that the agent has started. From now on, also records every change of a member.
-   * @param joinsNow if true, this node's own join is recorded, too. It is false with `engine: serf`,
-   * because the real Serf agent has joined earlier
-   */
-  followMembers(serf: GossipBackend, joinsNow: boolean, scope: Scope): void {
+  /** Records that the agent has started and joined. From now on, also records every change of a member. */
+  followMembers(serf: GossipBackend, scope: Scope): void {
     this.#node = serf.local().name
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'
@@ -110,7 +106,7 @@ export class EventLogWriter {
     // `recordAtEnd` replaces this when the start is complete.
     this.#endRecord = { event: 'stopped', reason: 'its start failed or was aborted' }
     for (const member of serf.members())
-      if (joinsNow && member.name === this.#node) this.#recordMember('join', member)
+      if (member.name === this.#node) this.#recordMember('join', member)
       else this.#members.set(member.name, stateOf(member))
     scope.defer(serf.onEvent(event => this.#memberEvent(event)))
   }

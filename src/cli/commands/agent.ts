@@ -182,7 +182,7 @@ export function startupFields(
 ): Record<string, string> {
   return {
     node,
-    gossip: cluster.engine === 'serf' ? 'by a separate Serf agent' : formatAddress(cluster.bind),
+    gossip: formatAddress(cluster.bind),
     rpc: cluster.rpc === false ? 'off' : formatAddress(cluster.rpc),
     api: api.socket,
     services: services.length === 0 ? 'none' : services.map(({ name }) => name).join(','),

@@ -37,7 +37,7 @@ test('bash completes commands, options, values of an argument, and otherwise fil
 test('the shell also completes the options and scenarios of demo and prove', () => {
   const script = completionScript('bash', whole)
   expect(offeredBy(script, 'muster', 'demo', '--')).toBe(
-    '--keys --check --template --engine --seconds --rate --output --help',
+    '--keys --check --template --seconds --rate --output --help',
   )
   expect(offeredBy(script, 'muster', 'prove', '--ws')).toBe('--ws-path --ws-life')
   expect(offeredBy(script, 'muster', 'prove', 'c')).toBe('churn crash')

@@ -2,7 +2,7 @@ import { UsageError } from '../output/usage-error.ts'
 
 /**
  * Checks a value that must be in a list.
- * @param what names the value in the error, such as `--engine`
+ * @param what names the value in the error, such as `--template`
  * @throws UsageError
  */
 export function toChoice<T extends string>(what: string, text: string, choices: readonly T[]): T {

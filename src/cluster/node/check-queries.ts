@@ -19,7 +19,7 @@ export async function checkQueries(serf: GossipBackend): Promise<RingAlert[]> {
     for await (const { from } of await serf.query(params))
       if (from !== self || others.length === 0) return []
   } catch {
-    return [] // the real Serf agent does not answer, which has an alert of its own
+    return [] // the query is larger than cluster.query_size_limit
   }
   return [{ code: 'queries-unanswered' }]
 }

@@ -26,12 +26,6 @@ const peers = listOf(
 
 /** The settings of gossip. Most have the same name as in Serf. Durations are in ms. */
 export const cluster = section({
-  engine: z
-    .enum(['muster', 'serf'], 'takes muster or serf')
-    .default('muster')
-    .describe(
-      '`serf`: the agent does not gossip itself, but uses the `serf agent` at the address in `rpc`.',
-    ),
   bind: address(7946).prefault('0.0.0.0:7946').describe('The address for gossip, on UDP and TCP.'),
   advertise: address(0)
     .optional()
@@ -107,7 +101,7 @@ export const cluster = section({
     .optional()
     .describe(
       "The TCP address for Serf's RPC, which Muster's own commands do not need. Default: `false`, but " +
-        '`127.0.0.1:7373` for `muster serf agent` and with `engine: serf`.',
+        '`127.0.0.1:7373` for `muster serf agent`.',
     ),
   rpc_auth: text
     .optional()

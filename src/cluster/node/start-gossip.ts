@@ -1,5 +1,4 @@
 import {
-  componentLog,
   type Deps,
   formatAddress,
   hasCode,
@@ -9,10 +8,8 @@ import {
 } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
 import {
-  type GossipBackend,
   type Serf,
   type SerfConfig,
-  startRemoteSerf,
   startSerf,
 } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
@@ -36,50 +33,28 @@ class AddressGoneError extends MusterError {
 }
 
 /**
- * Starts Muster's own gossip, or connects to the real Serf agent of this host.
- * @returns
- * - `serf`: the gossip backend.
- * - `gossip`: the same object if it is Muster's own gossip, otherwise undefined.
- * - `keyring`: the current ring keys, if there are any. With a real Serf agent, they protect only the
- *   requests between agents.
- * @throws the errors of `startSerf` and `startRemoteSerf`
+ * Starts gossip with this node's settings. It ends with `scope`.
+ * @throws AddressGoneError, and the errors of `startSerf`
  */
-export async function startGossipBackend(
+export async function startNodeGossip(
   config: PlacedSettings,
   { tags, resetsSnapshot }: { readonly tags: Record<string, string>; readonly resetsSnapshot: boolean },
   deps: Deps,
   scope: Scope,
   signal: AbortSignal,
-): Promise<{
-  readonly serf: GossipBackend
-  readonly gossip: Serf | undefined
-  readonly keyring: Keyring | undefined
-}> {
-  const { engine, rpc, rpc_auth: authKey } = config.cluster
-  // With `engine: serf`, `rpc` is never false, but the compiler does not know that.
-  if (engine === 'muster' || rpc === false) {
-    for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
-    const serfConfig = { ...serfConfigOf(config, tags), resetsSnapshot }
-    const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
-      const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
-      throw isGone ? new AddressGoneError(config, failure) : failure
-    })
-    const gossip = scope.use(await starting)
-    return { serf: gossip, gossip, keyring: serfConfig.keyring }
-  }
-  const name = config.node.isNamed ? config.node.name : undefined // undefined accepts any name
-  const log = componentLog(deps.log, 'serf')
-  const serf = scope.use(await startRemoteSerf({ rpc, authKey, name, tags }, { ...deps, log }, signal))
-  const { keys } = config.cluster
-  return { serf, gossip: undefined, keyring: keys && new Keyring([...keys]) }
+): Promise<Serf> {
+  for (const alert of keyAlerts(config)) deps.log.warn({}, toSentence(alert))
+  const serfConfig = { ...serfConfigOf(config, tags), resetsSnapshot }
+  const starting = startSerf(serfConfig, deps, signal).catch((failure: unknown) => {
+    const isGone = failure instanceof Error && hasCode(failure.cause, 'EADDRNOTAVAIL')
+    throw isGone ? new AddressGoneError(config, failure) : failure
+  })
+  return scope.use(await starting)
 }
 
-/**
- * Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. Returns
- * no alert with a real Serf agent, because this agent does not know that agent's key.
- */
-export function keyAlerts({ cluster: { engine, keys, bind } }: NodeSettings): RingAlert[] {
-  const isOpen = engine === 'muster' && keys === undefined && !/^127\.|^::1$/.test(bind.ip)
+/** Returns an alert if gossip has no key and other hosts can reach it, so that anybody can join. */
+export function keyAlerts({ cluster: { keys, bind } }: NodeSettings): RingAlert[] {
+  const isOpen = keys === undefined && !/^127\.|^::1$/.test(bind.ip)
   return isOpen ? [{ code: 'no-ring-key', address: formatAddress(bind) }] : []
 }
 

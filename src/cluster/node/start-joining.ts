@@ -49,10 +49,9 @@ async function keepInRing(
     view: () => ringView(serf.members(), { ...cluster.bind, name: node.name }),
   }
   const joinList = { addresses: cluster.join, retryIntervalMs: cluster.retry_interval }
-  const { discover, mdns, engine } = cluster
+  const { discover, mdns } = cluster
   const joining = keepJoined(joinList, { ...deps, log }, target, onJoined, signal)
-  // With `engine: serf`, the real Serf agent does its own discovery.
-  if (discover !== undefined && engine === 'muster') {
+  if (discover !== undefined) {
     const discovery = {
       cluster: discover,
       interface: mdns.interface || cluster.interface,

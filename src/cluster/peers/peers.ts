@@ -94,9 +94,8 @@ export async function startPeers(
     return isForThisNode ? balancerStreams?.accept?.(query.get('from') ?? '') : undefined
   }
   if (ring !== undefined && api.peer_port !== false) {
-    // A real Serf agent has its own address. With port 0, the system has chosen the port of gossip.
-    const gossip = cluster.engine === 'serf' ? serf.local() : cluster.bind
-    const address = { ip: gossip.ip, port: portFor(gossip.port || serf.local().port) }
+    // With port 0, the system has chosen the port of gossip.
+    const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
     const deps = { log: componentLog(log, 'api'), balancerKey, commandsFrom, backend, acceptStream }
     try {
       const isMember = (ip: string) =>

@@ -218,11 +218,11 @@ const EARLY_EVENTS_MAX = 4096
 
 /**
  * Keeps events until the handlers start. The handlers start late, because scripts may call the agent.
- * @param joinsNow true if this node is joining now. Then its own join is the first event, as in Serf
+ * This node's own join is the first event, as in Serf.
  * @returns a function that ends the collection and returns the events
  */
-export function collectEarlyEvents(serf: GossipBackend, joinsNow: boolean): () => SerfEvent[] {
-  const events: SerfEvent[] = joinsNow ? [{ kind: 'member-join', members: [serf.local()] }] : []
+export function collectEarlyEvents(serf: GossipBackend): () => SerfEvent[] {
+  const events: SerfEvent[] = [{ kind: 'member-join', members: [serf.local()] }]
   const stop = serf.onEvent(event => {
     if (events.length < EARLY_EVENTS_MAX) events.push(event)
   })
@@ -257,10 +257,8 @@ export function startHandlers(
   scope.defer(() => handlers.stop(STOP_GRACE_MS))
   const coalescer = coalesceEvents(event => handlers.handle(event), clock, { keepsAll: true })
   scope.defer(() => coalescer.flush())
-  // `serf` can be a real Serf agent, which has already coalesced its events.
-  const handle = serf.coalescesEvents ? (event: SerfEvent) => handlers.handle(event) : coalescer
   const listener = (event: SerfEvent) => {
-    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event)) handle(event)
+    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event)) coalescer(event)
   }
   for (const event of early) listener(event)
   scope.defer(serf.onEvent(listener))

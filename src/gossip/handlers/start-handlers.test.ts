@@ -17,7 +17,7 @@ function startWriting(scope: Scope) {
   const clock = new VirtualClock()
   const events = new Listeners<SerfEvent>('events', silentLog)
   const onEvent: GossipBackend['onEvent'] = listener => events.add(listener)
-  const serf = { coalescesEvents: false, tags: () => ({}), onEvent } as unknown as GossipBackend
+  const serf = { tags: () => ({}), onEvent } as unknown as GossipBackend
   const script = `while read name rest; do echo "$SERF_EVENT $name" >> ${directory}/out; done`
   const config = { event_handlers: [script], node: { name: 'self' } }
   const handlers = startHandlers(config, { clock, log: silentLog, serf, isHidden: () => false }, scope)

@@ -22,7 +22,7 @@ export interface RingView {
 
 /** The last answer from an entry of the join list. A host name can have several addresses. */
 export interface PeerAnswer {
-  /** The addresses that answered. Empty if the gossip backend does not report them. */
+  /** The addresses that answered. */
   readonly addresses: readonly Address[]
   /** The names of the other members that were alive when the answer arrived. */
   readonly aliveMembers: readonly string[]

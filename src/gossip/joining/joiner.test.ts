@@ -114,7 +114,7 @@ test('a node that finds itself alone tries all its addresses again', async () =>
   expect(target.attempts).toEqual(['a', 'a'])
 })
 
-test('a gossip backend that refuses to join does not stop the joiner', async () => {
+test('a join that throws does not stop the joiner', async () => {
   const target = cluster(() => false)
   target.join = address => {
     target.attempts.push(String(address))
@@ -129,7 +129,7 @@ test('a node whose join list has only its own address does not count as joined',
   const target = cluster(() => true)
   target.join = addresses => {
     target.attempts.push(String(addresses))
-    return Promise.resolve({ contacted: 1, errors: [] })
+    return Promise.resolve({ contacted: 1, answered: [self], errors: [] })
   }
   const { joins } = await run(target, ['self'], () => target.attempts.length > 2)
   expect(joins).toBe(0)

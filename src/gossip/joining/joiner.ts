@@ -1,17 +1,17 @@
 import { type Address, type Deps, messageOf, sleep } from '../../base/tools/index.ts'
 import { isPeerJoined, type PeerAnswer, type RingView } from './join-list.ts'
 
-/** The functions of the gossip backend that joining uses. */
+/** The functions of gossip that joining uses. */
 export interface Joinable {
   /**
    * Tries to join each address once. The result has:
    * - `contacted`: the number of addresses that answered.
-   * - `answered`: these addresses, if the gossip backend reports them.
+   * - `answered`: these addresses.
    * - `errors`: why the other addresses failed.
    */
   join(addresses: readonly string[]): Promise<{
     contacted: number
-    answered?: readonly Address[]
+    answered: readonly Address[]
     errors: readonly JoinError[]
   }>
   /** False as soon as this node begins to leave the ring. Then no address is tried. */
@@ -142,7 +142,7 @@ class Joiner {
     const retryMsMax = isUrgent ? Math.min(FAST_RETRY_MS_MAX, this.#retryMsMax) : this.#retryMsMax
     peer.nextTryMs = nowMs + peer.retryMs * this.#jitter()
     peer.retryMs = Math.min(peer.retryMs * 2, retryMsMax)
-    if (hasAnswered) this.#handleAnswer(peer, result.answered ?? [])
+    if (hasAnswered) this.#handleAnswer(peer, result.answered)
     else this.#handleFailure(peer, result.errors)
   }
 

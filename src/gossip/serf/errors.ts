@@ -26,14 +26,3 @@ export class BroadcastTimeoutError extends MusterError {
 export class KeyringFileError extends MusterError {
   readonly code = 'SERF_KEYRING_FILE'
 }
-
-/** The Serf agent at the RPC address has an unexpected name. Nothing was changed. */
-export class SerfNameError extends MusterError {
-  readonly code = 'SERF_AGENT_NAME'
-
-  constructor(name: string, expected: string) {
-    super(
-      `the Serf agent is named "${name}", not "${expected}"; change node.name, or use another agent`,
-    )
-  }
-}

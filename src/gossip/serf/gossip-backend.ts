@@ -28,16 +28,12 @@ export type SerfAlert =
    * sender's address.
    */
   | { readonly code: 'untrusted-packets'; readonly ip: string }
-  /** This node's Serf agent does not answer. The last known members stay in use. */
-  | { readonly code: 'serf-silent'; readonly address: string }
 
 /**
  * The Muster agent's access to the ring of all nodes. There are two gossip backends: our own
  * gossip (`startSerf`), and a real Serf agent on this host (`startRemoteSerf`).
  */
 export interface GossipBackend extends AsyncDisposable {
-  /** True if member events arrive in batches, seconds late, as from a real Serf agent. */
-  readonly coalescesEvents: boolean
   state(): SerfState
   local(): SerfMember
   /** All known members in any state, including this node. */
@@ -73,10 +69,7 @@ export interface GossipBackend extends AsyncDisposable {
 export type SerfState = 'alive' | 'leaving' | 'left' | 'shutdown'
 
 export interface DirectOptions {
-  /**
-   * Members that get the message directly, within one round trip. Gossip takes longer. With a
-   * real Serf agent, this option has no effect.
-   */
+  /** Members that get the message directly, within one round trip. Gossip takes longer. */
   readonly directTo?: readonly string[]
 }
 

@@ -2,8 +2,7 @@
  * Serf's protocol for members, tags, events and queries. Real Serf agents can be in the same
  * cluster. `core` is the protocol without I/O, `keys` rotates encryption keys, `snapshot`
  * saves the known peers, and `drivers` runs these parts. `rpc` has the server and the client
- * of Serf's RPC. `remote` uses a real Serf agent instead of our own gossip. In comments,
- * "serf-rpc" is docs/internals/wire/serf-rpc.md.
+ * of Serf's RPC. In comments, "serf-rpc" is docs/internals/wire/serf-rpc.md.
  */
 export {
   connectRpc,
@@ -40,7 +39,6 @@ export { coalesceEvents, isMemberEvent } from './coalesce.ts'
 export { type Coordinate, distanceS } from './core/coordinate.ts'
 export { SerfCore } from './core/core.ts'
 export { lastGoodKeyringPath, parseSecretJson } from './keys/drivers/keyring-file.ts'
-export { startRemoteSerf } from './remote/drivers/remote-serf.ts'
 export { Serf } from './drivers/serf.ts'
 export type { SerfConfig } from './drivers/serf-config.ts'
 export { startSerf } from './drivers/start-serf.ts'

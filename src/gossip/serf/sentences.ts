@@ -1,5 +1,5 @@
 /** The alerts of gossip, with their titles and sentences. */
-import { type AlertTypes, has, ifKnown, NO_ANSWER, say, shell } from '../../base/tools/index.ts'
+import { type AlertTypes, has, ifKnown, say } from '../../base/tools/index.ts'
 import type { SerfAlert } from './index.ts'
 
 const OTHER_KEY =
@@ -44,12 +44,5 @@ export const SERF_ALERTS: AlertTypes<SerfAlert> = {
     subject: ({ ip }) => ip,
     sentence: ({ ip }) =>
       say`${ip} sends packets that this node cannot read, and they have no effect. If it is a host of yours, it ${OTHER_KEY}`,
-  },
-  'serf-silent': {
-    topic: 'host',
-    level: 'error',
-    title: { ...NO_ANSWER, prefix: 'The Serf agent of' },
-    sentence: ({ address }) =>
-      say`the Serf agent at ${address} does not answer; Muster uses the last known members. To test the agent: ${shell`serf info -rpc-addr=${address}`}`,
   },
 }

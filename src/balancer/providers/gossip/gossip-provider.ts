@@ -18,8 +18,7 @@ interface GossipDeps {
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange' | 'onEvent'>
-  /** Undefined if a real Serf agent does the gossip. Then members are not pinged. */
-  readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'> | undefined
+  readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'>
   readonly loopbackOf?: LoopbackOf
   /** Returns the sequence number of each service's last complete deploy, and reports its changes. */
   readonly completeDeploys: {
@@ -36,7 +35,7 @@ export class GossipProvider implements Provider {
   readonly source = { provider: 'ring' }
   readonly #deps: GossipDeps
   readonly #view: ServerView
-  readonly #pings: MemberPings | undefined
+  readonly #pings: MemberPings
   readonly #changes: Listeners<readonly PassCause[]>
   /** The member events since the listeners were last notified. */
   #causes: PassCause[] = []
@@ -52,7 +51,6 @@ export class GossipProvider implements Provider {
     scope.defer(serf.onEvent(event => this.#addCauses(event)))
     scope.defer(serf.onChange(report))
     scope.defer(deps.completeDeploys.onChange(report))
-    if (memberlist === undefined) return
     const pings = new MemberPings({
       clock,
       log,
@@ -73,11 +71,11 @@ export class GossipProvider implements Provider {
     const self = serf.local().name
     const others = serf.members().filter(({ name }) => name !== self)
     if (others.some(({ status }) => status === 'alive')) this.#joinedAtMs ??= clock.nowMs()
-    this.#pings?.follow(others.filter(({ tags }) => mayHaveServers(tags)))
+    this.#pings.follow(others.filter(({ tags }) => mayHaveServers(tags)))
     const all = this.#listedMembers()
     const servers = this.#view
       .serversOf(all, service => completeDeploys.numberOf(service))
-      .map(server => ({ agent: this.#pings?.agentOf(server.host), ...server }))
+      .map(server => ({ agent: this.#pings.agentOf(server.host), ...server }))
     const members = new Map(all.map(member => [member.name, livenessOf(member)]))
     const { invalidTagCount } = this.#view
     return { servers, ring: { members, joinedAtMs: this.#joinedAtMs, invalidTagCount } }
@@ -88,7 +86,7 @@ export class GossipProvider implements Provider {
   }
 
   alerts(): ProviderAlert[] {
-    return this.#pings?.alerts() ?? []
+    return this.#pings.alerts()
   }
 
   configure(settings: BalancerSettings): void {
@@ -96,7 +94,7 @@ export class GossipProvider implements Provider {
   }
 
   doubt(server: NamedServer): void {
-    this.#pings?.doubt(memberOf(server))
+    this.#pings.doubt(memberOf(server))
   }
 
   /**
@@ -107,7 +105,7 @@ export class GossipProvider implements Provider {
     const { serf } = this.#deps
     const self = serf.local().name
     let free = UNCONFIRMED_SERVERS_MAX
-    const isReal = (member: SerfMember) => member.name === self || this.#pings?.isReal(member) !== false
+    const isReal = (member: SerfMember) => member.name === self || this.#pings.isReal(member)
     const unconfirmed = serf.members().filter(member => !isReal(member))
     const fitting = unconfirmed.filter(({ tags }) => {
       const { ranges } = readPortRanges(tags, 'any')

@@ -52,11 +52,8 @@ export interface MemberlistDeps extends Deps {
 export interface JoinResult {
   /** Number of addresses that answered and whose member list was accepted. */
   readonly contacted: number
-  /**
-   * The addresses that answered and whose member list was accepted. Undefined with a real Serf agent,
-   * which reports only the number `contacted`.
-   */
-  readonly answered?: readonly Address[]
+  /** The addresses that answered and whose member list was accepted. */
+  readonly answered: readonly Address[]
   readonly errors: readonly { readonly address: string; readonly error: Error }[]
 }
 

@@ -52,6 +52,27 @@ test('an address that does not answer does not delay the join of another address
   expect((await stuck).contacted).toBe(0)
 })
 
+test('new tags replace the earlier ones on the other node too, and its listeners are told', async () => {
+  const [self, other] = await Promise.all([started('self', { tags: { role: 'web' } }), started('other')])
+  await self.join([`127.0.0.1:${other.boundPort}`])
+  let tags: SerfConfig['tags'] | undefined
+  other.onChange(() => (tags = other.members().find(({ name }) => name === 'self')?.tags))
+  await self.setTags({ 'pool.web': '' }, { directTo: ['other'] })
+  await until(() => tags?.['pool.web'] === '')
+  expect(tags).toEqual({ 'pool.web': '' })
+})
+
+test('a join reports an address where nobody listens, and does not throw', async () => {
+  const result = await (await started('self')).join(['127.0.0.1:9'])
+  expect(result).toMatchObject({ contacted: 0, errors: [{ address: '127.0.0.1:9' }] })
+})
+
+test('a node can be stopped twice', async () => {
+  const self = await started('self')
+  await Promise.all([self.stop(), self.stop()])
+  expect(self.state()).toBe('shutdown')
+})
+
 test('a node that no longer gossips accepts new tags without an error', async () => {
   const self = await started('self')
   await self.stop()

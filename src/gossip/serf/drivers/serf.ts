@@ -55,7 +55,6 @@ const RIVAL_PINGS = { pauseMs: 5_000, unansweredMax: 4 }
 
 /** A running agent. `startSerf` creates it. */
 export class Serf implements GossipBackend {
-  readonly coalescesEvents = false
   readonly #config: CompleteSerfConfig
   readonly #deps: Deps
   readonly #core: SerfCore

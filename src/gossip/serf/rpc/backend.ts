@@ -6,6 +6,9 @@ import type { SerfEvent } from '../events.ts'
 import type { KeyOperation, KeySummary } from '../keys/key-requests.ts'
 import type { SerfMember } from '../member.ts'
 
+/** The parts of a join's result that the RPC reports. */
+export type RpcJoinResult = Pick<JoinResult, 'contacted' | 'errors'>
+
 /** Performs RPC requests. If a method rejects, the client gets the error message. */
 export interface RpcBackend {
   members(): readonly SerfMember[]
@@ -13,7 +16,7 @@ export interface RpcBackend {
    * Joins the cluster through these addresses. Resolves even if none answers: the result lists the
    * errors.
    */
-  join(addresses: readonly string[], options: { ignoreOldEvents: boolean }): Promise<JoinResult>
+  join(addresses: readonly string[], options: { ignoreOldEvents: boolean }): Promise<RpcJoinResult>
   /** Leaves the cluster, but does not stop the agent. */
   leave(): Promise<void>
   /** Stops the agent. Called after the answer to `leave` was sent. */

@@ -8,8 +8,7 @@ import {
   matchesFilter,
   parseEventFilters,
 } from '../event-filter.ts'
-import type { JoinResult } from '../../memberlist/index.ts'
-import type { RpcBackend, RpcQueryAnswers } from './backend.ts'
+import type { RpcBackend, RpcJoinResult, RpcQueryAnswers } from './backend.ts'
 import { filterMembers } from './member-filter.ts'
 import type { KeyOperation } from '../keys/key-requests.ts'
 import { formatJoinErrors } from './join-errors.ts'
@@ -139,7 +138,7 @@ export class RpcDispatcher {
   }
 
   async #join(seq: Seq, addresses: readonly string[], replay: boolean): Promise<Answer> {
-    let result: JoinResult = { contacted: 0, errors: [] }
+    let result: RpcJoinResult = { contacted: 0, errors: [] }
     const failure = await errorOf(async () => {
       result = await this.#backend.join(addresses, { ignoreOldEvents: !replay })
     })

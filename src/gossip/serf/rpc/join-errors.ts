@@ -1,8 +1,8 @@
 import { messageOf } from '../../../base/tools/index.ts'
-import type { JoinResult } from '../../memberlist/index.ts'
+import type { RpcJoinResult } from './backend.ts'
 
 /** Formats the errors of a join as Serf does. The text is empty if there are no errors. */
-export function formatJoinErrors({ errors }: JoinResult): string {
+export function formatJoinErrors({ errors }: RpcJoinResult): string {
   if (errors.length === 0) return ''
   const head = errors.length === 1 ? '1 error occurred:' : `${errors.length} errors occurred:`
   return `${head}\n${errors.map(({ address, error }) => `\t* ${errorText(address, error)}\n`).join('')}\n`
