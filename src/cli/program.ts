@@ -10,7 +10,7 @@ import { type CommandSpec, fileOption, option } from './options/command-spec.ts'
 import { exitOnOutputError, parseFormat } from './output/output.ts'
 
 interface ListedCommand {
-  /** Name and arguments, for example `event <name> [payload]`. */
+  /** Name and arguments, for example `scale [service] [number]`. */
   readonly usage: string
   readonly description: string
   /**
@@ -172,42 +172,6 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       usage: 'keygen',
       description: 'print a new key of 32 random bytes',
       load: () => import('./commands/keygen.ts'),
-    },
-    {
-      usage: 'tags',
-      description: "print the agent's tags, or change them",
-      load: () => import('./commands/tags.ts'),
-    },
-    {
-      usage: 'event <name> [payload]',
-      description: 'send a user event to every member',
-      load: () => import('./commands/event.ts'),
-    },
-    {
-      usage: 'query <name> [payload]',
-      description: 'send a query to the members, and print their answers',
-      load: () => import('./commands/query.ts'),
-    },
-    {
-      usage: 'monitor',
-      description: "print the agent's log and the ring's events until Ctrl-C",
-      load: () => import('./commands/monitor.ts'),
-    },
-    {
-      usage: 'info',
-      description: "print the agent's own statistics",
-      load: () => import('./commands/info.ts'),
-    },
-    {
-      usage: 'rtt <node> [other]',
-      description:
-        'estimate the round-trip time between two members, or between a member and the agent',
-      load: () => import('./commands/rtt.ts'),
-    },
-    {
-      usage: 'reachability',
-      description: 'ask all alive members for an ack, and name those that do not answer',
-      load: () => import('./commands/reachability.ts'),
     },
   ],
   Testing: [

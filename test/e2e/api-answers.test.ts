@@ -157,7 +157,6 @@ async function read(socket: string): Promise<void> {
     'history',
   ] as const)
     await ask(socket, `GET /v1/${name}`)
-  await ask(socket, 'GET /v1/events', { since: 0 })
   await ask(socket, 'GET /v1/history', { at: Date.now() })
 }
 

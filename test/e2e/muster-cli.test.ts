@@ -35,8 +35,7 @@ function run(file: string, ...args: string[]): Promise<Outcome> {
 const muster = (...args: string[]) => run(MUSTER, ...args)
 
 beforeAll(async () => {
-  const handler = '-event-handler=query:load=printf "a\\nb"'
-  const own = ['-node=n1', `-bind=${IP}:7946`, `-rpc-addr=${RPC}`, '-tag=role=web', handler]
+  const own = ['-node=n1', `-bind=${IP}:7946`, `-rpc-addr=${RPC}`, '-tag=role=web']
   agent = new TestProcess([programPath('serf'), 'agent', ...own])
   await eventually(
     () => agent.output,
@@ -52,33 +51,20 @@ test('muster prints data to standard output and messages to standard error, and 
     stderr: '',
     exit: 0,
   })
-  expect(await muster('event', '-coalesce=false', 'deploy', 'v1')).toEqual({
+  expect(await muster('join', `${IP}:7946`)).toEqual({
     stdout: '',
-    stderr: "Event 'deploy' dispatched! Coalescing enabled: false\n",
-    exit: 0,
-  })
-  expect(await muster('query', '-timeout', '3s', 'load')).toEqual({
-    stdout: "Response from 'n1': a\nb\n",
-    stderr: "Query 'load' dispatched\nAck from 'n1'\nTotal Acks: 1\nTotal Responses: 1\n",
+    stderr: 'Successfully joined cluster by contacting 1 nodes.\n',
     exit: 0,
   })
   const documents = [
-    ['query', '-timeout=3s', 'load', '-o', 'json'],
-    ['tags', '-set', 'a=b', '-o', 'json'],
-    ['tags', '-delete', 'a', '-o', 'json'],
-    ['rtt', 'n1', '-o', 'json'],
-    ['force-leave', 'nobody', '-o', 'json'],
-    ['force-leave', 'n1', '-o', 'json'],
+    ['join', `${IP}:7946`],
+    ['force-leave', 'nobody'],
+    ['force-leave', 'n1'],
   ]
-  const answers: unknown[] = []
-  for (const words of documents) answers.push(JSON.parse((await muster(...words)).stdout)) // the later ones undo the earlier
-  expect(answers.slice(0, 3)).toEqual([
-    { Acks: ['n1'], Responses: { n1: 'a\nb' } },
-    { tags: { role: 'web', a: 'b' } },
-    { tags: { role: 'web' } },
-  ])
-  expect(answers.slice(3)).toMatchObject([
-    { from: 'n1', to: 'n1' },
+  const printed: unknown[] = []
+  for (const words of documents) printed.push(JSON.parse((await muster(...words, '-o', 'json')).stdout))
+  expect(printed).toMatchObject([
+    { contacted: 1 },
     { node: 'nobody', was: 'unknown', pruned: false },
     { node: 'n1', was: 'alive' },
   ])
@@ -88,7 +74,7 @@ test('muster exits with 1 for a failure, 2 for wrong usage and 3 without an agen
   const [keys, usage, format, nobody] = await Promise.all([
     muster('keys', '-list'),
     muster('members', '-nam', 'x'),
-    muster('info', '-o', 'xml'),
+    muster('members', '-o', 'xml'),
     muster('members', `-rpc-addr=${IP}:7374`),
   ])
   expect([keys, usage, format, nobody].map(({ exit, stdout }) => [exit, stdout])).toEqual([
@@ -131,10 +117,9 @@ test('without an agent, commands name the log of the unit and the error in the c
   expect(absent.stderr).toMatch(/no agent answers[^]*To start an agent: muster up\n$/)
 })
 
-test('muster monitor and muster members -watch run until Ctrl-C and exit with 0', async () => {
+test('muster serf monitor and muster members -watch run until Ctrl-C and exit with 0', async () => {
   const watch = new TestProcess([process.execPath, MUSTER, 'members', '-watch'], env)
-  const monitor = new TestProcess([process.execPath, MUSTER, 'monitor', '-o', 'json'], env)
-  const serfMonitor = new TestProcess(
+  const monitor = new TestProcess(
     [process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'],
     env,
   )
@@ -143,24 +128,23 @@ test('muster monitor and muster members -watch run until Ctrl-C and exit with 0'
       () => command.output,
       output => output.includes(text),
     )
-  await Promise.all([heard(watch, 'n1'), heard(monitor, 'starting')])
+  await heard(watch, 'n1')
   // A monitor gets no earlier events, and with `-log-level=err` it prints nothing at its start.
   await eventually(
-    () => muster('event', '-coalesce=false', 'listening'),
-    () => [monitor, serfMonitor].every(({ output }) => /"user"/.test(output)),
+    () => muster('serf', 'event', '-coalesce=false', 'listening'),
+    () => monitor.output.includes('"user"'),
   )
-  await muster('tags', '-set', 'release=7')
+  await muster('serf', 'tags', '-set', 'release=7')
   await Promise.all([
     heard(watch, 'updated'),
-    heard(monitor, '"event":"member-update"'),
-    heard(serfMonitor, 'Event: "member-update"'),
+    heard(monitor, 'Event: "member-update"'),
   ])
   expect(watch.output).toMatch(
     /^n1 {2}127\.0\.72\.1:7946 {2}alive {2}role=web\n\S+Z {2}n1 {2}updated .*release=7/,
   )
   expect(
-    await Promise.all([watch, monitor, serfMonitor].map(command => command.end('SIGINT'))),
-  ).toEqual([0, 0, 0])
+    await Promise.all([watch, monitor].map(command => command.end('SIGINT'))),
+  ).toEqual([0, 0])
 })
 
 test("a link named serf behaves like Serf's command, exit status included", async () => {

@@ -1,4 +1,4 @@
-import { isMainOfContainer } from '../../base/tools/index.ts'
+import { formatAddress, isMainOfContainer } from '../../base/tools/index.ts'
 import { followAddress } from '../follow-address.ts'
 import { isOwnQuery, startPeers } from '../../cluster/peers/index.ts'
 import {
@@ -10,11 +10,10 @@ import {
 } from '../../cluster/node/index.ts'
 import { NodeTags, TagsFile, untilStarted } from '../../host/announce/index.ts'
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
-import type { SerfEvent } from '../../gossip/serf/index.ts'
+import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Agent } from '../agent.ts'
 import type { Balancing } from '../balancer/balancing.ts'
-import { RecentSerfEvents, memberReport } from '../event-log/recent-events.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
@@ -102,12 +101,9 @@ export function announceServices({ tags, firstTags, serf, supervisor, scope }: N
   scope.defer(supervisor.onChange(() => void tags.announce()))
 }
 
-/** Passes the ring's events to the event handler scripts and to `GET /v1/events`. */
+/** Passes the ring's events to the event handler scripts. */
 export function handleEvents(node: NewNode): EventHandlers {
-  const { config, clock, log, serf, scope, components } = node
-  const events = new RecentSerfEvents(clock)
-  scope.defer(serf.onEvent(event => events.append(event)))
-  components.add({ api: { 'GET /v1/events': ({ since, wait = 0 }) => events.after(since, wait) } })
+  const { config, clock, log, serf, scope } = node
   return startHandlers(config, { clock, log, serf, isHidden: isOwnQuery }, scope, node.earlyEvents())
 }
 
@@ -134,4 +130,8 @@ export function joinRing(node: NodeContext, agent: Agent, balancing: Balancing |
   const restart = () => agent.restart()
   const readConfig = () => node.readConfig(config.layers)
   components.add({ alerts: followAddress(serf.local().ip, { ...node, readConfig, restart }, scope) })
+}
+
+function memberReport({ name, ip, port, status, tags }: SerfMember) {
+  return { name, address: formatAddress({ ip, port }), status, tags }
 }

@@ -4,15 +4,6 @@ import { connectRpc, type RpcClient } from '../../gossip/serf/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { waitForAgent } from './wait-for-agent.ts'
-import { option } from '../options/command-spec.ts'
-import { formatOf, parseFormat, printJson } from '../output/output.ts'
-import { type Printer, printerFor } from '../output/printer.ts'
-
-/** The option `--format`, Serf's name for `-o`. A command has it only if Serf's command has it, too. */
-export const FORMAT_OPTION = option(
-  '--format <FORMAT>',
-  "the same as -o; Serf's name for it",
-).argParser(parseFormat)
 
 /** The options of the commands that use Serf's RPC. */
 export interface RpcOptions extends ApiOptions {
@@ -31,23 +22,6 @@ export async function withRpc<T>(options: RpcOptions, use: (rpc: RpcClient) => P
   const address = options.rpcAddr ?? variable
   using client = await (address === undefined ? connectSocket(options) : connectTcp(address, options))
   return await use(client)
-}
-
-/**
- * Runs a command that Serf has, too: connects to the agent's RPC, and calls `work`.
- * @param work prints the text output, and returns the object to print with `-o json`
- */
-export async function runOverRpc(
-  options: RpcOptions,
-  work: (client: RpcClient, printer: Printer) => Promise<object>,
-): Promise<void> {
-  const document = await withRpc(options, client => work(client, printerFor(options)))
-  if (formatOf(options) === 'json') printJson(document)
-}
-
-/** Returns the name that the agent has in the ring. */
-export async function agentName(client: RpcClient): Promise<string> {
-  return (await client.stats())['agent']?.['name'] ?? ''
 }
 
 async function connectSocket(options: RpcOptions): Promise<RpcClient> {

@@ -2,14 +2,15 @@ import { apiRequest, type RequestOf } from '../../cluster/api/index.ts'
 import { formatAge } from '../../base/tools/index.ts'
 import type { RpcClient } from '../../gossip/serf/index.ts'
 import { printConnections } from '../client/leave-wait.ts'
-import { agentName, type RpcOptions, runOverRpc } from '../client/rpc.ts'
+import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { reasonParams, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
-import type { Printer } from '../output/printer.ts'
 import { withAgent } from '../serf/connect.ts'
-import { parseOptions, type SerfCommand } from '../serf/console.ts'
-import { printMessage } from '../output/output.ts'
+import { parseOptions, printLine, type SerfCommand } from '../serf/console.ts'
+import { printMessage, report } from '../output/output.ts'
 import { printable } from '../output/table.ts'
+
+const LEFT = 'Graceful leave complete'
 
 export const command: CommandSpec = {
   options: [
@@ -23,13 +24,14 @@ export const command: CommandSpec = {
   connection: 'rpc',
   async run(options: LeaveOptions) {
     const params = reasonParams(options)
-    await runOverRpc(options, async (client, printer) => {
+    await withRpc(options, async client => {
       const socket = socketOf(options)
       const { node, waitMs } = (await checkLeave(client, socket, { ...params, yes: options.yes })) ?? {}
       const left = new AbortController()
       if (node !== undefined && waitMs !== undefined) void printConnections(socket, node, left.signal)
-      return await leave(client, printer, waitMs).finally(() => left.abort())
+      await client.leave(waitMs).finally(() => left.abort())
     })
+    report(options, LEFT, { left: true })
   },
 }
 
@@ -42,17 +44,11 @@ interface LeaveOptions extends RpcOptions {
 export const serfCommand: SerfCommand = async (args, console) => {
   const parsed = parseOptions(console, 'leave', {}, args)
   if (parsed === undefined) return 1
-  return withAgent(console, parsed.flags, 'Error leaving', async (client, printer) => {
-    await leave(client, printer)
+  return withAgent(console, parsed.flags, 'Error leaving', async client => {
+    await client.leave()
+    printLine(console, LEFT)
     return 0
   })
-}
-
-/** Makes the agent drain its services, leave the ring and end. Waits until it has ended. */
-async function leave(client: RpcClient, printer: Printer, extraMs?: number) {
-  await client.leave(extraMs)
-  printer.message('Graceful leave complete')
-  return { left: true }
 }
 
 /**
@@ -68,7 +64,7 @@ async function checkLeave(
 ) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
   if (status === undefined) return undefined
-  if (status.node !== (await agentName(client))) return undefined
+  if (status.node !== (await client.agentName())) return undefined
   const { replacing = [], held = [], waitMs } = await apiRequest(socket, 'POST /v1/leave-check', params)
   if (replacing.length > 0)
     printMessage(

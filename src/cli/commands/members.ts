@@ -1,6 +1,6 @@
 import { systemClock } from '../../base/tools/index.ts'
 import type { MembersFilter, SerfMember } from '../../gossip/serf/index.ts'
-import { FORMAT_OPTION, type RpcOptions, withRpc } from '../client/rpc.ts'
+import { type RpcOptions, withRpc } from '../client/rpc.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import {
@@ -13,7 +13,7 @@ import {
   membersText,
   printableMember,
 } from '../output/members-text.ts'
-import { formatOf, interruptSignal, print, printJson, printMessage } from '../output/output.ts'
+import { formatOf, interruptSignal, parseFormat, print, printJson, printMessage } from '../output/output.ts'
 import { withAgent } from '../serf/connect.ts'
 import {
   parseOptions,
@@ -32,7 +32,7 @@ export const command: CommandSpec = {
     listOption('--tag <KEY=RE>', 'only members whose tag KEY matches'),
     option('--detailed', 'also show protocol versions'),
     option('--watch', 'continue until Ctrl-C, and show each change'),
-    FORMAT_OPTION,
+    option('--format <FORMAT>', "the same as -o; Serf's name for it").argParser(parseFormat),
   ],
   examples: ['muster members --status alive --tag role=backend -o json'],
   connection: 'rpc',

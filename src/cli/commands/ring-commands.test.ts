@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
-import type { RpcEventRecord, SerfMember } from '../../gossip/serf/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
 import { changeLine, changesBetween } from '../output/members-text.ts'
-import { eventText } from './monitor.ts'
-import { compareAcks, resultLines } from './reachability.ts'
 import { tagsFrom } from '../options/tag-options.ts'
 import { UsageError } from '../output/usage-error.ts'
 
@@ -39,32 +37,6 @@ test('`members --watch` names members that are new, changed or gone', () => {
   expect(changeLine(changes[1] as (typeof changes)[number], 0)).toBe(
     '1970-01-01T00:00:00Z  c  updated  10.0.0.7:7946  role=db',
   )
-})
-
-test('an event is printed as one line, whatever names it contains', () => {
-  const event: RpcEventRecord = {
-    fields: new Map(),
-    kind: 'user',
-    members: [],
-    name: 'a\nb',
-    payload: Buffer.from('x\ny'),
-    ltime: 3,
-    handle: 0,
-    coalesce: false,
-  }
-  expect(eventText(event)).toBe('user a\uFFFDb ltime=3 coalesce=false payload="x\\ny"')
-  expect(
-    eventText({ ...event, kind: 'member-join', members: [member('n1', { tags: { role: 'web' } })] }),
-  ).toBe('member-join n1 10.0.0.7:7946 alive role=web')
-})
-
-test('`reachability` names members that do not answer, should not answer, or answer twice', () => {
-  expect(resultLines(compareAcks(2, new Set(['a', 'b']), ['b', 'a']))).toEqual([
-    'Successfully contacted all live nodes',
-  ])
-  const found = compareAcks(3, new Set(['a', 'b']), ['b', 'c', 'b'])
-  expect([found.missing, found.surplus, found.doubled]).toEqual([['a'], ['c'], ['b']])
-  expect(resultLines(found).length).toBe(3)
 })
 
 test('a tag needs a key and an equals sign, and its value can contain more equals signs', () => {

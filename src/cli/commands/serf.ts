@@ -11,19 +11,19 @@ import { GENERAL_HELP, HELP, MISPLACED_FLAGS_ERROR, type SerfCommandName } from 
 /** Each function loads the code of one command when it is called. */
 const COMMANDS: Readonly<Record<SerfCommandName, () => Promise<{ serfCommand: SerfCommand }>>> = {
   agent: () => import('../serf/agent.ts'),
-  event: () => import('./event.ts'),
+  event: () => import('../serf/event.ts'),
   'force-leave': () => import('./force-leave.ts'),
-  info: () => import('./info.ts'),
+  info: () => import('../serf/info.ts'),
   join: () => import('./join.ts'),
   keygen: () => import('./keygen.ts'),
   keys: () => import('./keys.ts'),
   leave: () => import('./leave.ts'),
   members: () => import('./members.ts'),
-  monitor: () => import('./monitor.ts'),
-  query: () => import('./query.ts'),
-  reachability: () => import('./reachability.ts'),
-  rtt: () => import('./rtt.ts'),
-  tags: () => import('./tags.ts'),
+  monitor: () => import('../serf/monitor.ts'),
+  query: () => import('../serf/query.ts'),
+  reachability: () => import('../serf/reachability.ts'),
+  rtt: () => import('../serf/rtt.ts'),
+  tags: () => import('../serf/tags.ts'),
   version: () => import('./version.ts'),
 }
 

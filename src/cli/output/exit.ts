@@ -53,7 +53,6 @@ function isInvalidRequest(thrown: unknown): boolean {
 
 /** Advice for errors whose own messages contain no advice. */
 const HINTS: Readonly<Record<string, string>> = {
-  CLI_NO_COORDINATE: 'a member has a coordinate some seconds after it has joined',
   RPC_AUTH: "give the agent's key with -rpc-auth or in SERF_RPC_AUTH",
   RPC_CLOSED:
     "the agent has ended, or the request was invalid, for example its filter. See the agent's log",

@@ -3,8 +3,7 @@ import { isIPv4, isIPv6 } from 'node:net'
 import { rpcSocketOf } from '../../cluster/api/index.ts'
 import { formatAddress, messageOf } from '../../base/tools/index.ts'
 import { connectRpc, type RpcClient, RpcUnreachableError } from '../../gossip/serf/index.ts'
-import type { Printer } from '../output/printer.ts'
-import { type Console, printError, printerOn } from './console.ts'
+import { type Console, printError } from './console.ts'
 import { defaultSocket } from '../options/standard-dirs.ts'
 
 interface RpcFlags {
@@ -28,7 +27,7 @@ export async function withAgent(
   console: Console,
   flags: RpcFlags,
   errorPrefix: string,
-  use: (client: RpcClient, printer: Printer) => Promise<number>,
+  use: (client: RpcClient) => Promise<number>,
 ): Promise<number> {
   const defaultAddress = console.env['SERF_RPC_ADDR'] || DEFAULT_RPC_ADDRESS
   const authKey = flags['rpc-auth'] ?? console.env['SERF_RPC_AUTH'] ?? ''
@@ -53,7 +52,7 @@ export async function withAgent(
     return printError(console, `Error connecting to Serf agent: ${dialErrorText(failure, target)}`)
   }
   try {
-    return await runOrPrintError(console, errorPrefix, () => use(client, printerOn(console)))
+    return await runOrPrintError(console, errorPrefix, () => use(client))
   } finally {
     client.close()
   }

@@ -1,7 +1,6 @@
 import type { AgentConfig, ConfigInput } from '../../config/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
 import { invalidTagIn, tagsFrom } from '../options/tag-options.ts'
-import type { Printer } from '../output/printer.ts'
 import { type Flags, type FlagSpec, parseFlags } from './go-flags.ts'
 import { quote, trimSpace } from './go-text.ts'
 import { HELP, type SerfCommandName } from './texts.ts'
@@ -33,15 +32,6 @@ export interface AgentOutput {
 
 /** A command of Serf. Gets the arguments after its name, and returns the exit status. */
 export type SerfCommand = (args: readonly string[], console: Console) => Promise<number>
-
-/** Returns Serf's printer: everything goes to standard output, byte for byte. */
-export function printerOn(console: Console): Printer {
-  return {
-    data: (line, payload = new Uint8Array()) =>
-      console.out(Buffer.concat([Buffer.from(line), payload, Buffer.from('\n')])),
-    message: line => printLine(console, line),
-  }
-}
 
 /** Prints a line on standard output. */
 export function printLine(console: Console, line: string): void {

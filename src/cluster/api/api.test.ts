@@ -62,7 +62,6 @@ const HANDLERS: Partial<Handlers> = {
     } as const
     return { node: 'lb', answer, also: [], evidence: [], records: [], silent: [] }
   },
-  'GET /v1/events': ({ since = 0, wait = 0 }) => ({ events: [], last: since + wait, missed: false }),
   'POST /v1/drain': order => ({ ...DRAIN, server: order.server, reason: JSON.stringify(order) }),
   'DELETE /v1/drain': ({ server }) => ({ drains: [{ ...DRAIN, server, takenBack: true }], silent: [] }),
   'GET /v1/drains': ({ server = 'all' }) => ({
@@ -232,13 +231,11 @@ test('an unknown path or method is refused with a list of the known ones', async
   expect(await statusOf('GET', '/v1/handover')).toBe(405)
 })
 
-test('events are requested by the last index that was seen, and an invalid index is refused with the reason', async () => {
-  await using _api = await serve()
-  expect(await apiRequest(socketPath, 'GET /v1/events', { since: 41, wait: 1 })).toMatchObject({
-    last: 42,
-  })
-  await expect(apiRequest(socketPath, 'GET /v1/events', { since: -1 })).rejects.toThrow(
-    'since: "-1" is not a whole number',
+test('a number in a query reaches the handler, and an invalid one is refused with the reason', async () => {
+  await using _api = await serve({ 'GET /v1/history': ({ before }) => Promise.reject(new NotFoundError(JSON.stringify({ before }))) })
+  await expect(apiRequest(socketPath, 'GET /v1/history', { before: 41 })).rejects.toThrow('{"before":41}')
+  await expect(apiRequest(socketPath, 'GET /v1/history', { before: -1 })).rejects.toThrow(
+    'before: "-1" is not a whole number',
   )
 })
 

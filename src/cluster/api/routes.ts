@@ -19,7 +19,6 @@ import type { ApiRoute } from './route.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
-const EVENTS_WAIT_MS_MAX = 30_000
 /** The longest wait for new log lines. Another agent may pass the request on, so the wait must end before that agent's timeout. */
 const LOGS_WAIT_MS_MAX = 5_000
 /** The longest wait for a drain: 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
@@ -87,23 +86,6 @@ export const ROUTES = {
     summary: 'Lists the members of the ring.',
     rights: ['socket', 'viewer', 'operator'],
     answer: 'MemberList',
-    showsSecrets: true,
-  },
-  'GET /v1/events': {
-    summary: "Returns Serf's latest events, or waits for the next one.",
-    rights: ['socket', 'viewer', 'operator'],
-    query: z.object({
-      since: params
-        .wholeNumber()
-        .optional()
-        .describe('Returns the events after this index. Default: only new events.'),
-      wait: params
-        .wait(EVENTS_WAIT_MS_MAX)
-        .describe(
-          `Milliseconds to wait if there is no event. The agent waits at most ${EVENTS_WAIT_MS_MAX}.`,
-        ),
-    }),
-    answer: 'EventPage',
     showsSecrets: true,
   },
   'GET /v1/logs': {

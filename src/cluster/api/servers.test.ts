@@ -89,7 +89,6 @@ const FOR_VIEWERS = [
   'GET /v1/addresses',
   'GET /metrics',
   'GET /v1/drains',
-  'GET /v1/events',
   'GET /v1/failures',
   'GET /v1/metric-history',
   'GET /v1/summary',

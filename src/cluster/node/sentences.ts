@@ -55,7 +55,7 @@ export const RING_ALERTS: AlertTypes<RingAlert> = {
     topic: 'host',
     level: 'error',
     sentence:
-      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail. Check that UDP passes between the hosts: muster reachability',
+      'no member answers a query of this agent, so stops, drains and changes of keys may wait or fail. Check that UDP passes between the hosts: muster serf reachability',
   },
   'rpc-open': {
     topic: 'host',

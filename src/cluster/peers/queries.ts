@@ -118,7 +118,7 @@ export function peerQueries({
   }
 }
 
-/** True for Muster's own queries. They are hidden from event handlers and from `GET /v1/events`. */
+/** True for Muster's own queries. They are hidden from event handlers. */
 export function isOwnQuery(event: { readonly kind: string; readonly name?: string }): boolean {
   return event.kind === 'query' && event.name?.startsWith(PREFIX) === true
 }

@@ -30,12 +30,14 @@ denied='[Pp]ermission denied|EACCES|not permitted|sudo'
 
 # --- commands ---
 
-for command in 'keys --list' 'keys --rotate' 'tags -set role=balancer' 'event deploy' 'query name' \
+for command in 'keys --list' 'keys --rotate' \
   'join 10.0.0.100' 'force-leave web-1' leave handover 'drain web-1' 'restart web' 'restart web --all-hosts' \
-  apply 'plan --diff' dashboard history 'logs web' monitor info 'template --data' 'init --force' agent; do
+  apply 'plan --diff' dashboard history 'logs web' 'template --data' 'init --force' agent; do
   refused "$denied" "timeout 20 muster $command"
 done
-refused 'Nothing was sent' 'muster serf keys -list'
+for command in 'keys -list' 'tags -set role=balancer' 'event deploy' 'query name' monitor info; do
+  refused 'Nothing was sent' "timeout 20 muster serf $command"
+done
 refused 'ECONNREFUSED|refused' 'muster keys --list -rpc-addr 127.0.0.1:7373'
 refused 'denied|Failed to connect to bus' 'systemctl restart muster'
 refused 'permissions' 'journalctl -u muster'

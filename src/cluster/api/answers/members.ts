@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, isoTime, number, text } from './common.ts'
+import { type Infer, integer, text } from './common.ts'
 
 export const MemberReport = z.object({
   name: text,
@@ -8,24 +8,6 @@ export const MemberReport = z.object({
   tags: z.record(text, text),
 })
 export type MemberReport = Infer<typeof MemberReport>
-
-export const EventReport = z.object({
-  index: integer.describe('Grows with each event, even after a restart. There can be gaps.'),
-  at: isoTime,
-  event: text.describe("Serf's name for the event, such as `member-join`, `user` or `query`."),
-  members: z.array(MemberReport).optional(),
-  name: text.optional(),
-  ltime: number.optional().describe('The Lamport time of a user event or a query.'),
-  payload: text.optional(),
-})
-export type EventReport = Infer<typeof EventReport>
-
-export const EventPage = z.object({
-  events: z.array(EventReport).describe('The events in order, at most 512.'),
-  last: integer.describe('The client sends this index as `since` in its next request.'),
-  missed: boolean.describe('True if the agent no longer has all events after `since`.'),
-})
-export type EventPage = Infer<typeof EventPage>
 
 export const MemberList = z.object({ members: z.array(MemberReport) })
 

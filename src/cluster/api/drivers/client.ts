@@ -5,7 +5,7 @@ import { AgentUnreachableError, ApiResponseError, errorOfStatus } from '../error
 import { toRawRequest } from '../raw-request.ts'
 import { answerOf } from './answer.ts'
 
-/** Time limit for an answer. The parameter `wait` of `/v1/events` must be shorter. */
+/** Time limit for an answer. The parameter `wait` of a request must be shorter. */
 const ANSWER_MS_MAX = 10_000
 /** `POST /v1/apply` responds when HAProxy has checked and loaded its file. On a busy host, that takes long. */
 const RELOAD_MS_MAX = 60_000

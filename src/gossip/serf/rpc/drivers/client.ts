@@ -188,6 +188,11 @@ export class RpcClient implements Disposable {
     )
   }
 
+  /** Returns the name that the agent has in the cluster. */
+  async agentName(): Promise<string> {
+    return (await this.stats())['agent']?.['name'] ?? ''
+  }
+
   async coordinate(node: string): Promise<Coordinate | undefined> {
     return decode(await this.#call('get-coordinate', { node }), coordinateAnswer.decode)
   }

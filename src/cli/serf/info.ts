@@ -1,22 +1,8 @@
-import type { RpcClient } from '../../gossip/serf/index.ts'
-import { FORMAT_OPTION, runOverRpc } from '../client/rpc.ts'
-import type { CommandSpec } from '../options/command-spec.ts'
 import { sortedEntries, sortedRecord } from '../output/sorted.ts'
-import { withAgent } from '../serf/connect.ts'
-import { parseOptions, printFormatted, type SerfCommand } from '../serf/console.ts'
-import { jsonText } from '../serf/go-text.ts'
-
-export const command: CommandSpec = {
-  options: [FORMAT_OPTION],
-  examples: ['muster info -o json'],
-  connection: 'rpc',
-  run: options =>
-    runOverRpc(options, async (client, printer) => {
-      const stats = await sortedStats(client)
-      for (const line of linesOf(stats)) printer.data(line)
-      return stats
-    }),
-}
+import type { RpcClient } from '../../gossip/serf/index.ts'
+import { withAgent } from './connect.ts'
+import { parseOptions, printFormatted, type SerfCommand } from './console.ts'
+import { jsonText } from './go-text.ts'
 
 export const serfCommand: SerfCommand = async (args, console) => {
   const parsed = parseOptions(console, 'info', { format: 'text' }, args)
