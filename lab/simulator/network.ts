@@ -1,17 +1,15 @@
 import type { Random } from '../../src/base/tools/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
+/** The delay in one direction is random between these limits, as on a LAN. Packets can overtake each other. */
+const DELAY_MS = [0.2, 2] as const
+
 export interface NetworkConfig {
   /**
    * Share of packets lost, 0 to 1. Default: 0. Streams lose nothing, because TCP repeats lost
    * packets.
    */
   readonly loss?: number
-  /**
-   * The delay in one direction, uniformly random. Packets can overtake each other. Default: 0.2
-   * to 2, as on a LAN.
-   */
-  readonly delayMs?: readonly [min: number, max: number]
 }
 
 /**
@@ -33,13 +31,11 @@ export class SimulatedNetwork {
   readonly #islands = new Map<string, number>()
   readonly #cuts = new Set<Cut>()
   #loss: number
-  readonly #delayMs: readonly [number, number]
 
   constructor(clock: VirtualClock, random: Random, config: NetworkConfig = {}) {
     this.#clock = clock
     this.#random = random
     this.#loss = config.loss ?? 0
-    this.#delayMs = config.delayMs ?? [0.2, 2]
   }
 
   set loss(share: number) {
@@ -96,7 +92,7 @@ export class SimulatedNetwork {
   }
 
   #later(open: () => boolean, arrive: () => void): void {
-    const [min, max] = this.#delayMs
+    const [min, max] = DELAY_MS
     this.#clock.after(min + this.#random.float() * (max - min), () => {
       if (open()) arrive()
     })

@@ -12,7 +12,6 @@ import {
 import type { SimulatedNetwork } from './network.ts'
 import type { SharedCodec } from './shared-codec.ts'
 import { SimulatedSerf } from './simulated-serf.ts'
-import { listBytes, noTraffic, packetBytes, type Traffic } from './traffic.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
 /** The simulated ring, as its members use it. */
@@ -24,8 +23,6 @@ export interface World {
   at(address: Address): SimulatedMember | undefined
   /** Called when `observer` sees a change of `member`. */
   changed(observer: SimulatedMember, change: MemberChange, member: Member): void
-  /** Called when `observer` receives a user event. */
-  delivered(observer: SimulatedMember, event: string): void
 }
 
 const emptyDelegate: Delegate = {
@@ -34,9 +31,6 @@ const emptyDelegate: Delegate = {
   queued: () => 0,
   localState: () => new Uint8Array(0),
 }
-
-/** The size of a ping or an ack over a stream. */
-const STREAM_PING_BYTES = 60
 
 /**
  * Serf's broadcast_timeout. After it, a member leaves even if its leave message was not sent
@@ -53,8 +47,6 @@ export class SimulatedMember {
   /** Undefined if the member runs memberlist alone. */
   readonly serf: SimulatedSerf | undefined
   readonly name: string
-  /** The traffic that this member has sent. */
-  readonly traffic: Traffic = noTraffic()
   readonly #world: World
   /** Messages that arrived while the member was suspended or slow. */
   readonly #backlog: (() => void)[] = []
@@ -141,10 +133,6 @@ export class SimulatedMember {
     })
   }
 
-  get isSlow(): boolean {
-    return this.#isSlow
-  }
-
   stop(): void {
     this.#isStopped = true
     this.#wake?.timer.cancel()
@@ -178,8 +166,7 @@ export class SimulatedMember {
         this.swim.scheduleGossip(this.#nowMs)
         this.#arm()
       },
-      send: (to, body) => this.#sendParts(to, [encodeMessage({ type: 'user', body })], true),
-      delivered: event => this.#world.delivered(this, event),
+      send: (to, body) => this.#sendParts(to, [encodeMessage({ type: 'user', body })]),
     })
   }
 
@@ -191,7 +178,7 @@ export class SimulatedMember {
   #performOne(effect: SwimEffect): void {
     switch (effect.kind) {
       case 'send':
-        return this.#sendParts(effect.to, effect.parts, effect.crc)
+        return this.#sendParts(effect.to, effect.parts)
       case 'push-pull':
         return this.#pushPull(effect.peer, effect.join)
       case 'stream-ping':
@@ -213,31 +200,22 @@ export class SimulatedMember {
     else this.#failed.delete(name)
   }
 
-  #sendParts(to: Address, parts: readonly Uint8Array[], crc: boolean): void {
+  #sendParts(to: Address, parts: readonly Uint8Array[]): void {
     const from = this.address
-    this.traffic.packets++
-    this.traffic.packetBytes += packetBytes(parts, crc)
     this.#toPeer('packet', to, peer => peer.#perform(peer.swim.receive(parts, from, peer.#nowMs)))
   }
 
   /** @param done called when the peer's list has been merged */
   #pushPull(to: Address, join: boolean, done?: () => void): void {
-    const list = this.#ownList(join)
+    const list = this.swim.createPushPull(join)
     this.#toPeer('stream', to, peer => {
-      const answer = peer.#ownList(join)
+      const answer = peer.swim.createPushPull(join)
       peer.#toPeer('stream', this.address, asker => {
         asker.#merge(answer)
         if (asker === this) done?.()
       })
       peer.#merge(list)
     })
-  }
-
-  #ownList(join: boolean): PushPull {
-    const list = this.swim.createPushPull(join)
-    this.traffic.streams++
-    this.traffic.streamBytes += listBytes(list.nodes, list.userState.length)
-    return list
   }
 
   #merge(list: PushPull): void {
@@ -247,12 +225,8 @@ export class SimulatedMember {
   }
 
   #streamPing({ to, ping }: Extract<SwimEffect, { kind: 'stream-ping' }>): void {
-    this.traffic.streams++
-    this.traffic.streamBytes += STREAM_PING_BYTES
     this.#toPeer('stream', to, peer => {
       if (peer.swim.answerStreamPing(ping) === undefined) return
-      peer.traffic.streams++
-      peer.traffic.streamBytes += STREAM_PING_BYTES
       peer.#toPeer('stream', this.address, asker => asker.swim.handleStreamAck(ping.seqNo))
     })
   }

@@ -11,7 +11,6 @@ import { discordOf, type Expected } from './discord.ts'
 import { type NetworkConfig, SimulatedNetwork } from './network.ts'
 import { sharedCodec } from './shared-codec.ts'
 import { SimulatedMember, type World } from './simulated-member.ts'
-import { addTraffic, noTraffic, type Traffic } from './traffic.ts'
 import { VirtualClock } from './virtual-clock.ts'
 
 export interface RingConfig extends NetworkConfig {
@@ -19,7 +18,7 @@ export interface RingConfig extends NetworkConfig {
   /** The same seed gives the same run. */
   readonly seed: number
   /** Settings that differ from memberlist's LAN profile. */
-  readonly timing?: Partial<Timing & Pick<SwimConfig, 'buddySystem'>>
+  readonly timing?: Partial<Timing>
   /**
    * Starts with a formed ring: all members know each other, and none has to join. Default:
    * false.
@@ -58,8 +57,6 @@ export class SimulatedRing implements World {
   readonly #gone = new Map<string, 'left' | 'failed'>()
   readonly #events: { name: string; audience: WeakSet<SimulatedMember> }[] = []
   readonly #codec = sharedCodec()
-  /** The traffic of members that have stopped. */
-  readonly #retired = noTraffic()
   /**
    * The member that was checked last. After a failed check, this is the member with the wrong
    * view.
@@ -67,8 +64,6 @@ export class SimulatedRing implements World {
   #doubted = ''
   /** Called for each change in the view of any member. */
   onChange: ((observer: SimulatedMember, change: MemberChange, member: Member) => void) | undefined
-  /** Called for each user event that any member receives. */
-  onEvent: ((observer: SimulatedMember, event: string) => void) | undefined
 
   constructor(config: RingConfig) {
     this.#config = config
@@ -87,13 +82,6 @@ export class SimulatedRing implements World {
   /** The names of members that have stopped. */
   get gone(): readonly string[] {
     return [...this.#gone.keys()]
-  }
-
-  /** The traffic that all members have sent since the start. */
-  traffic(): Traffic {
-    const sum = { ...this.#retired }
-    for (const { traffic } of this.#hosts.values()) addTraffic(sum, traffic)
-    return sum
   }
 
   has(name: string): boolean {
@@ -134,7 +122,6 @@ export class SimulatedRing implements World {
     const member = this.#hosts.get(name)
     if (member === undefined) return
     member.stop()
-    addTraffic(this.#retired, member.traffic)
     this.#hosts.delete(name)
     this.#byIp.delete(member.swim.local.ip)
     this.#gone.set(name, this.#leaving.delete(name) ? 'left' : 'failed')
@@ -153,21 +140,15 @@ export class SimulatedRing implements World {
 
   /**
    * Sends a user event with Serf. `discord` checks that it reaches all members that run now.
-   * @returns its name
    */
-  userEvent(from: string): string {
+  userEvent(from: string): void {
     const name = `event-${this.#events.length + 1}`
     this.#events.push({ name, audience: new WeakSet(this.running) })
     this.member(from).serf?.userEvent(name)
-    return name
   }
 
   changed(observer: SimulatedMember, change: MemberChange, member: Member): void {
     this.onChange?.(observer, change, member)
-  }
-
-  delivered(observer: SimulatedMember, event: string): void {
-    this.onEvent?.(observer, event)
   }
 
   /** Makes all other members join `m1`, at random times within `withinMs`. */

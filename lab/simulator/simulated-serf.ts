@@ -20,8 +20,6 @@ export interface SerfFloor {
   queued(): void
   /** Sends a user message once. */
   send(to: Address, body: Uint8Array): void
-  /** Called each time a user event is delivered. */
-  delivered(event: string): void
 }
 
 const DAY_MS = 86_400_000
@@ -117,10 +115,7 @@ export class SimulatedSerf {
 
   #happened(event: Extract<SerfEffect, { kind: 'event' }>['event']): void {
     if (isMemberEvent(event)) for (const { name } of event.members) this.onChange?.(name)
-    if (event.kind === 'user') {
-      this.delivered.set(event.name, (this.delivered.get(event.name) ?? 0) + 1)
-      this.#floor.delivered(event.name)
-    }
+    if (event.kind === 'user') this.delivered.set(event.name, (this.delivered.get(event.name) ?? 0) + 1)
   }
 
   /** @param address `name/ip:port` */

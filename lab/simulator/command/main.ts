@@ -2,19 +2,13 @@
 import { CommanderError } from 'commander'
 import { EXIT, fail } from '../../../src/cli/output/exit.ts'
 import { runAddressTests } from './address-run.ts'
-import { runLifeguardStudy } from './lifeguard-run.ts'
 import { simProgram } from './options.ts'
 import { runPlacementTests } from './placement-run.ts'
-import { runScaleStudy } from './scale-run.ts'
-import { runScenarioCommand } from './scenario-run.ts'
 import { runSwarm } from './swarm-run.ts'
 import { runTrafficStudy } from './traffic-run.ts'
 
 const runs = {
   random: runSwarm,
-  scenario: runScenarioCommand,
-  lifeguard: runLifeguardStudy,
-  scale: runScaleStudy,
   placement: runPlacementTests,
   address: runAddressTests,
   traffic: runTrafficStudy,

@@ -1,14 +1,9 @@
-import { closeSync, openSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { Command } from 'commander'
-import { messageOf } from '../../../src/base/tools/index.ts'
-import { listOption, option } from '../../../src/cli/options/command-spec.ts'
 import { toChoice } from '../../../src/cli/options/to-choice.ts'
 import { toInteger } from '../../../src/cli/options/to-integer.ts'
 import { type OutputOptions, parseFormat } from '../../../src/cli/output/output.ts'
-import { UsageError } from '../../../src/cli/output/usage-error.ts'
 import type { Core, Swarm } from '../index.ts'
-import type { Flags } from './scenario-source.ts'
 
 /** The options of every kind of run. */
 interface RunOptions extends OutputOptions {
@@ -26,23 +21,6 @@ interface RunOptions extends OutputOptions {
 export interface SwarmOptions extends RunOptions {
   readonly members: number
   readonly core: Core
-}
-
-/** Options of a scenario. `flags` override the keys of its file. */
-export interface ScenarioOptions extends Pick<RunOptions, 'jobs' | 'output'> {
-  readonly file: string | undefined
-  readonly flags: Flags
-}
-
-/** Options of the two studies. */
-export interface StudyOptions extends Pick<RunOptions, 'jobs' | 'output'> {
-  readonly seeds: readonly number[]
-  /** The file that gets the plots, as SVG. */
-  readonly plot?: string
-  /** For `scale`: the sizes of the rings. */
-  readonly members?: readonly number[]
-  /** For `lifeguard`: all settings of the paper. */
-  readonly full?: boolean
 }
 
 /** Options of the random tests of placement. */
@@ -65,9 +43,6 @@ export interface TrafficOptions extends OutputOptions {
 /** The code of each kind of run. Each function sets `process.exitCode`. */
 export interface Runs {
   random(options: SwarmOptions): Promise<void>
-  scenario(options: ScenarioOptions): Promise<void>
-  lifeguard(options: StudyOptions): Promise<void>
-  scale(options: StudyOptions): Promise<void>
   placement(options: PlacementOptions): Promise<void>
   address(options: AddressOptions): Promise<void>
   traffic(options: TrafficOptions): Promise<void>
@@ -92,20 +67,10 @@ export function simProgram(runs: Runs): Command {
       'after',
       `
 The same seed gives the same run, whatever the number of jobs. A ring of 1000 members takes minutes.
-Exit status: 0 all members agreed, or the scenario ran; 1 some members did not agree; 2 wrong usage; 130 interrupted.
+Exit status: 0 all members agreed; 1 some members did not agree; 2 wrong usage; 130 interrupted.
 More: docs/internals/simulation.md`,
     )
   addRandom(sim, runs)
-  addScenario(sim, runs)
-  addStudy(sim, runs, 'lifeguard', 'repeat the experiments of the Lifeguard paper').option(
-    '--full',
-    'all settings of the paper; takes hours',
-  )
-  addStudy(sim, runs, 'scale', 'measure how long news takes to reach all members').option(
-    '--members <LIST>',
-    'the sizes of the rings (default: 10,100,1000)',
-    list => list.split(',').map(text => toInteger('members', text, 4, MEMBERS_MAX)),
-  )
   addPlacement(sim, runs)
   addAddress(sim, runs)
   addTraffic(sim, runs)
@@ -138,49 +103,6 @@ function addRandom(sim: Command, runs: Runs): void {
     (options: RunOptions & { readonly members: number; readonly core?: Core }) =>
       runs.random({ ...options, core: options.core ?? usualCore(options.members) }),
   )
-}
-
-/** Each of these options overrides the key of the same name in the scenario's file. */
-const SCENARIO_OPTIONS = [
-  option('--members <N>', `2 to ${MEMBERS_MAX} (default: ${MEMBERS})`),
-  option('--core <CORE>', 'serf or memberlist (default: memberlist)'),
-  option('--duration <T>', 'virtual time (default: 2m)'),
-  option(
-    '--formed <BOOL>',
-    'true: all know each other at the start (default: they join the first member)',
-  ),
-  option('--loss <SHARE>', 'share of packets that are lost, 0 to 1'),
-  option('--delay <MIN,MAX>', 'network delay in one direction (default: 200us,2ms)'),
-  listOption('--partition <P>', 'at=30s,for=20s,share=0.3 or members=[m1, m2]; one_way=true'),
-  listOption(
-    '--slow <S>',
-    'members=8,at=15s,for=2s,pause=100ms: their messages wait, their timers run',
-  ),
-  option('--churn <C>', 'joins, leaves and crashes per minute, such as join=2,leave=1,crash=1'),
-  option('--events <N>', 'user events per minute; needs --core serf'),
-  option('--lifeguard <PARTS>', 'all, none, or some of probe,suspicion,buddy'),
-  option('--timing <T>', 'suspicion_mult=5,probe_interval=1s and so on'),
-]
-
-function addScenario(sim: Command, runs: Runs): void {
-  const command = sim
-    .command('scenario [file]')
-    .description(
-      'measure how fast members agree, false positives, and traffic; options override the file',
-    )
-  for (const each of SCENARIO_OPTIONS) command.addOption(each)
-  withRunOptions(command).action((file: string | undefined, options: RunOptions) => {
-    const { jobs, output = 'text', seed, ...given } = options
-    const settings: Record<string, unknown> = {
-      ...given,
-      ...(seed !== undefined && { from: seed, seeds: 1 }),
-    }
-    const flags = Object.entries(settings).map(([flag, value]) => [
-      flag === 'partition' ? 'partitions' : flag,
-      [value].flat().map(String),
-    ])
-    return runs.scenario({ file, flags: Object.fromEntries(flags), jobs, output })
-  })
 }
 
 function addPlacement(sim: Command, runs: Runs): void {
@@ -224,18 +146,7 @@ function addTraffic(sim: Command, runs: Runs): void {
     .action((options: TrafficOptions) => runs.traffic(options))
 }
 
-function addStudy(sim: Command, runs: Runs, name: 'lifeguard' | 'scale', description: string): Command {
-  const command = sim.command(name).description(description)
-  command.option('--plot <FILE>', 'also write the plots into FILE, as SVG')
-  return withRunOptions(command).action((options: RunOptions & Omit<StudyOptions, 'seeds'>) => {
-    const { seed, from = 1, seeds = 1, plot } = options
-    if (plot !== undefined) checkWritable(plot)
-    const all = seed === undefined ? Array.from({ length: seeds }, (_, index) => from + index) : [seed]
-    return runs[name]({ ...options, seeds: all })
-  })
-}
-
-function withRunOptions(command: Command, defaults = { seeds: '1', from: '1' }): Command {
+function withRunOptions(command: Command, defaults: { readonly seeds: string; readonly from: string }): Command {
   return command
     .option(
       '--seeds <N>',
@@ -254,15 +165,6 @@ function withRunOptions(command: Command, defaults = { seeds: '1', from: '1' }):
 
 function integer(flag: string, min: number, max: number): (text: string) => number {
   return text => toInteger(flag, text, min, max)
-}
-
-/** Checks the file for the plots before a run that may take hours. @throws UsageError */
-function checkWritable(path: string): void {
-  try {
-    closeSync(openSync(path, 'a'))
-  } catch (cause) {
-    throw new UsageError(`--plot: ${path} cannot be written: ${messageOf(cause)}`, { cause })
-  }
 }
 
 function usualCore(members: number): Core {

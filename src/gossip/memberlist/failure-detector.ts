@@ -209,7 +209,7 @@ export class FailureDetector {
   }
 
   #sendPing({ target, ping }: Probe): void {
-    if (target.state === 'alive' || this.#context.config.buddySystem === false)
+    if (target.state === 'alive')
       return this.#sender.sendWithGossip(addressOf(target), target, ping)
     // Lifeguard's buddy system: the target learns at once that it is suspect, and can refute.
     const { incarnation, name: node } = target

@@ -86,9 +86,4 @@ export interface SwimConfig extends Timing, Omit<MemberInfo, 'ip'> {
   readonly packetOverheadBytes: number
   /** With this many members in the table, new ones are ignored. */
   readonly membersMax: number
-  /**
-   * Lifeguard's buddy system: a ping to a suspect also tells it about the suspicion. Default
-   * true. The simulator turns it off to compare Lifeguard with plain SWIM.
-   */
-  readonly buddySystem?: boolean
 }
