@@ -77,11 +77,6 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/scale.ts'),
     },
     {
-      usage: 'top',
-      description: 'show live whether users are affected, the traffic, and what runs now',
-      load: () => import('./commands/top.ts'),
-    },
-    {
       usage: 'dashboard',
       description: 'print a link to the page of this balancer; it works once',
       load: () => import('./commands/dashboard.ts'),

@@ -7,20 +7,15 @@ export function failuresTitle({ failed, fromMs, untilMs }: FailureList): string 
   return `${formatCount(failed, 'request')} failed in the last ${formatAge(untilMs - fromMs)}`
 }
 
-/**
- * Formats the failed requests as a table, followed by notes about requests that are not in it.
- * @param titleOf returns the display name of a pool. Without it, the table has no column for the pool
- */
+/** Formats the failed requests as a table, followed by notes about requests that are not in it. */
 export function failureLines(
   { requests, untilMs, missing, notes, failed }: FailureList,
   rowsMax: number,
-  titleOf?: (pool: string) => string,
 ): string[] {
   const shown = requests.slice(0, rowsMax)
-  const rows = shown.map(({ count, status, pool, method, path, server, lastMs, what }) => [
+  const rows = shown.map(({ count, status, method, path, server, lastMs, what }) => [
     `${count}×`,
     String(status ?? '-'),
-    ...(titleOf === undefined ? [] : [titleOf(pool)]),
     path === '*' ? 'other paths' : `${method} ${path}`,
     server ?? '-',
     `${formatAge(untilMs - lastMs)} ago`,

@@ -159,11 +159,9 @@ export const ROUTES = {
   },
   'GET /v1/report': {
     summary: 'Returns all that the dashboard shows.',
-    rights: ['socket', 'viewer', 'operator', 'ring'],
-    isCommand: true, // it quotes log lines
+    rights: ['socket', 'viewer', 'operator'],
     query: z.object({ at: params.time.describe('A time in the last hour. Default: now.') }),
     answer: 'ReportMoment',
-    answerBytesMax: 2 * MIB,
     isForBalancers: true,
   },
   'GET /v1/traffic': {
@@ -185,11 +183,9 @@ export const ROUTES = {
   },
   'GET /v1/failures': {
     summary: 'Tells which requests have failed on all balancers.',
-    rights: ['socket', 'viewer', 'operator', 'ring'], // as for the access log, which has the paths
-    isCommand: false,
+    rights: ['socket', 'viewer', 'operator'],
     query: z.object({ range, pool: shownPool }),
     answer: 'FailureList',
-    answerBytesMax: 64 * KIB,
     isForBalancers: true,
   },
   'GET /v1/hosts': {

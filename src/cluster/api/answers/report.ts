@@ -1,5 +1,5 @@
 /**
- * All pools and their traffic as one balancer sees them: the data of the dashboard, `muster top` and `/metrics`.
+ * All pools and their traffic as one balancer sees them: the data of the dashboard and `/metrics`.
  * Times are Unix times in ms by the agent's clock. Texts can come from untrusted peers.
  */
 import * as z from 'zod'

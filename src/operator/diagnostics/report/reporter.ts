@@ -94,7 +94,7 @@ const QUIET_PASS_SECONDS = 10
  * dashboard is open, otherwise `unwatched`.
  */
 const ANSWER_AGE_MS = { watched: 2_000, unwatched: 10_000 }
-/** `muster top` does not keep a stream open. After its request, the report counts as watched for this long. */
+/** A client can poll instead of keeping a stream open. After its request, the report counts as watched for this long. */
 const WATCHED_MS = 3_000
 /** The request rate that another balancer has reported is valid for this long. */
 const RATE_VALID_MS = 5_000
