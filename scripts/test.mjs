@@ -22,7 +22,6 @@ const ROUNDS = ['rolling', 'deploy', 'scale-by-hand', 'follow-request'].map(
 /**
  * The stages of each suite. They run one after another, and the steps of one stage run side by side. A step is a
  * `script`, or Vitest on some `projects`. With `file`, it takes only that file, and `also` adds files. A file belongs to the first step that takes it.
- * A step that `downloads` keeps the host's network.
  */
 const SUITES = {
   unit: [
@@ -46,7 +45,6 @@ const SUITES = {
     ],
     [{ name: 'containers', file: 'test/e2e/containers.test.ts', options: LONG }],
     [{ name: 'upgrade', script: 'test/slow/upgrade.sh', file: 'test/slow/previous-version.test.ts' }],
-    [{ name: 'debian-units', file: 'test/slow/debian-units.test.ts', options: [], downloads: true }],
     // The simulation fills one core for up to half an hour. The other step seldom needs both cores.
     [
       { name: 'placement', file: 'lab/simulator/placement/random-run.test.ts', options: LONG },
@@ -156,9 +154,9 @@ async function runStep(step) {
   return result
 }
 
-function commandOf({ script, files, options, downloads }, counts) {
+function commandOf({ script, files, options }, counts) {
   if (script !== undefined) return ['sh', script]
-  const alone = suite === 'unit' || downloads ? [] : ['sh', 'scripts/alone.sh']
+  const alone = suite === 'unit' ? [] : ['sh', 'scripts/alone.sh']
   const report = [
     '--reporter=./scripts/progress-reporter.mjs',
     ...(process.stdout.isTTY && !hasManySteps ? [] : ['--no-color']),

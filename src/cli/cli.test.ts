@@ -222,32 +222,32 @@ test('an empty access log says whether HAProxy writes one at all', async () => {
 
 test('an import that changes what happens writes nothing, unless the operator accepts the differences', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
-  const unit = join(dir, 'shop.service')
-  writeFileSync(unit, '[Service]\nExecStart=/bin/true\nProtectHome=yes\n')
-  await expect(toldBy({}, () => runImport([unit], { dir }))).rejects.toThrow('add --accept-differences')
+  const conf = join(dir, 'supervisord.conf')
+  writeFileSync(conf, '[program:shop]\ncommand=/bin/true\numask=077\n')
+  await expect(toldBy({}, () => runImport([conf], { dir }))).rejects.toThrow('add --accept-differences')
   expect(() => readFileSync(join(dir, 'muster.yaml'))).toThrow('ENOENT')
   const { stderr } = await toldBy({}, () =>
-    runImport([unit], { dir, acceptDifferences: true, pool: 'web' }),
+    runImport([conf], { dir, acceptDifferences: true, pool: 'web' }),
   )
   rmSync(dir, { recursive: true })
-  expect(stderr).toContain(`${unit}:3: ProtectHome=yes`)
+  expect(stderr).toContain(`${conf}:3: umask=077`)
   expect(stderr).toContain('the pool web gets nothing')
   expect(stderr).toContain('Wrote')
 })
 
 test('an imported service joins a ring and a pool; without them, a command to correct it is printed', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'muster-cli-'))
-  const procfile = join(dir, 'Procfile')
-  writeFileSync(procfile, 'web: node app.js\n')
-  const { stderr } = await toldBy({}, () => runImport([procfile], { dir }))
+  const conf = join(dir, 'supervisord.conf')
+  writeFileSync(conf, '[program:web]\ncommand=node app.js --port 3000\n')
+  const { stderr } = await toldBy({}, () => runImport([conf], { dir }))
   expect(stderr).toContain(
-    `muster import ${procfile} --force --join 10.0.0.1 --key-file ring.key --pool web`,
+    `muster import ${conf} --force --join 10.0.0.1 --key-file ring.key --pool web`,
   )
   const key = newKey()
   const keyFile = join(dir, 'ring.key')
   writeFileSync(keyFile, key)
   const more = { force: true, join: ['10.0.0.1'], keyFile, pool: 'shop' }
-  const second = await toldBy({}, () => runImport([procfile], { dir, ...more }))
+  const second = await toldBy({}, () => runImport([conf], { dir, ...more }))
   const yaml = readFileSync(join(dir, 'muster.yaml'), 'utf8')
   rmSync(dir, { recursive: true })
   expect(second.stderr).not.toContain('--join')
@@ -268,8 +268,8 @@ test('an import inside a link such as current keeps the link', async () => {
   symlinkSync('releases/1', join(dir, 'current'))
   process.chdir(join(dir, 'current'))
   vi.stubEnv('PWD', join(dir, 'current'))
-  writeFileSync('Procfile', 'web: node app.js\n')
-  await toldBy({}, () => runImport(['Procfile'], { dir }))
+  writeFileSync('supervisord.conf', '[program:web]\ncommand=node app.js\ndirectory=%(here)s\n')
+  await toldBy({}, () => runImport(['supervisord.conf'], { dir }))
   expect(readFileSync(join(dir, 'muster.yaml'), 'utf8')).toContain(`cwd: ${dir}/current\n`)
 })
 

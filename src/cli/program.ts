@@ -117,7 +117,7 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
     },
     {
       usage: 'import <files...>',
-      description: 'take over a haproxy.cfg, a systemd unit, a supervisord.conf or a Procfile',
+      description: 'take over a haproxy.cfg or a supervisord.conf',
       load: () => import('./commands/import.ts'),
     },
     {

@@ -40,7 +40,7 @@ export const command: CommandSpec = {
     'If that changes what happens, the status is 1 and nothing is written.',
   examples: [
     'muster import /etc/haproxy/haproxy.cfg',
-    'muster import /etc/systemd/system/shop.service --join 10.0.0.1 --key-file ring.key --pool web',
+    'muster import /etc/supervisor/supervisord.conf --join 10.0.0.1 --key-file ring.key --pool web',
   ],
   connection: 'none',
   run: (options, files) => runImport(files, options),

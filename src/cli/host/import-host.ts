@@ -1,6 +1,5 @@
 /** This host, as `muster import` sees it. */
-import { spawnSync } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { hostname } from 'node:os'
 import {
   findAccount,
@@ -8,37 +7,25 @@ import {
   hasCode,
   isRoot,
   messageOf,
-  systemProgram,
 } from '../../base/tools/index.ts'
 import { systemWorld } from '../../config/index.ts'
 import {
   type ImportHost,
   ImportError,
   type SourceFile,
-  templateOf,
 } from '../../operator/import/index.ts'
 
 export const thisHost: ImportHost = {
   name: hostname(),
   readFile: path => unlessMissing(path, () => readText(path)),
   listDirectory: path => unlessMissing(path, () => readdirSync(path)),
-  realPath: path => (existsSync(path) ? realpathSync(path) : path),
   findAccount,
   writersOf,
-  findGroup: group => {
-    const { stdout } = spawnSync(systemProgram('getent'), ['group', '--', group], { encoding: 'utf8' })
-    const gid = stdout?.split(':')[2]
-    return gid === undefined ? undefined : Number(gid)
-  },
 }
 
-/**
- * Reads a file that the operator has named. For an instance of a systemd unit, such as `app@1.service`,
- * falls back to the template `app@.service`.
- * @throws ImportError
- */
+/** Reads a file that the operator has named. @throws ImportError */
 export function sourceFile(path: string): SourceFile {
-  const text = thisHost.readFile(path) ?? thisHost.readFile(templateOf(path))
+  const text = thisHost.readFile(path)
   if (text === undefined) throw new ImportError(`cannot read ${path}: there is no such file`)
   return { path, text }
 }

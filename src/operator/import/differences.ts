@@ -62,7 +62,7 @@ export function obstacleIn(
   return undefined
 }
 
-/** Formats the place of a line, such as `web.service:7`. */
+/** Formats the place of a line, such as `supervisord.conf:7`. */
 export function placeOf({ path, line }: Pick<ImportDifference, 'path' | 'line'>): string {
   return line === undefined ? path : `${path}:${line}`
 }

@@ -16,12 +16,17 @@ test('a file of an unknown kind is refused', () => {
   expect(() => yamlFor('compose.yml', 'services: {}')).toThrow('compose.yml is neither a haproxy.cfg')
 })
 
+test('a systemd unit and a Procfile are refused, and the error says what to do instead', () => {
+  expect(() => yamlFor('shop.service', '[Service]\nExecStart=/bin/shop')).toThrow('docs/guides/importing.md')
+  expect(() => yamlFor('Procfile', 'web: node app.js')).toThrow('muster deploy reads a Procfile')
+})
+
 test('an import keeps what muster.yaml has, with comments, and replaces nothing', () => {
   const present = '# mine\ncluster: { join: 10.0.0.9 } # lb\nservices: { old: { command: x } }\n'
-  const yaml = yamlFor('/srv/Procfile', 'web: node app.js', present)
+  const yaml = yamlFor('/etc/supervisord.conf', '[program:web]\ncommand=node app.js', present)
   expect(yaml).toContain('# mine\ncluster: { join: 10.0.0.9 } # lb\n')
   expect(Object.keys(servicesIn(yaml))).toEqual(['old', 'web'])
-  expect(() => yamlFor('/srv/Procfile', 'old: node app.js', present)).toThrow(
+  expect(() => yamlFor('/etc/supervisord.conf', '[program:old]\ncommand=node app.js', present)).toThrow(
     'already has services.old',
   )
 })

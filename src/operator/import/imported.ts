@@ -13,18 +13,14 @@ export interface ImportHost {
   readFile(path: string): string | undefined
   /** @returns undefined if it is missing. @throws ImportError if it cannot be read */
   listDirectory(path: string): readonly string[] | undefined
-  /** Follows links. */
-  realPath(path: string): string
   /** @param user a name or a number */
-  findAccount(user: string): Pick<Account, 'name' | 'gid' | 'home'> | undefined
+  findAccount(user: string): Pick<Account, 'name' | 'home'> | undefined
   /**
    * Lists the users besides root who can change a path or its parent directories, the nearest first. An
    * entry is `undefined` for a group, for all users, or for a user ID without an account. The list is
    * empty if the import does not run as root.
    */
   writersOf(path: string): readonly (string | undefined)[]
-  /** Returns the ID of a group, which is given by name or by ID. */
-  findGroup(group: string): number | undefined
 }
 
 /** Settings of one pool or service, as they are written in `muster.yaml`. */

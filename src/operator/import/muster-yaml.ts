@@ -78,7 +78,7 @@ export function yamlWithoutSecrets(text: string, imported: readonly Imported[]):
       if (role === 'key') return
       const path = parents.flatMap(parent => (isPair(parent) ? String(parent.key) : [])).join('.')
       const hasValue =
-        /\.(command|before)$/.test(path) && pieces.some(piece => String(node.value).includes(piece))
+        path.endsWith('.command') && pieces.some(piece => String(node.value).includes(piece))
       if (hasValue || isSecretSetting(path)) node.value = '***'
     },
   })

@@ -75,14 +75,14 @@ test('an import names all that HAProxy refuses at once, then prints a command fo
   expect(status).toBe(0)
 })
 
-test("a dry run prints no secret, and a Procfile in a user's directory gets that user", async () => {
+test("a dry run prints no secret, and a supervisord.conf in a user's directory gets that user", async () => {
   await using tier = await Tier.open()
   const app = join(tier.directory, 'app')
   mkdirSync(app)
-  writeFileSync(join(app, 'Procfile'), 'web: node app.js\n')
-  writeFileSync(join(app, '.env'), 'MAIL=hunter\n')
+  const path = join(app, 'supervisord.conf')
+  writeFileSync(path, '[program:web]\ncommand=node app.js\nenvironment=MAIL=hunter\n')
   await tier.exec('sh', '-c', 'chmod 755 "$0" && chown -R nobody "$0/app"', tier.directory)
-  const args = ['import', join(app, 'Procfile'), '-d', join(tier.directory, 'new'), '--dry-run']
+  const args = ['import', path, '-d', join(tier.directory, 'new'), '--dry-run', '--accept-differences']
   const output = await tier.exec(process.execPath, MUSTER, ...args)
   expect(output).toMatch(/encrypt: "\*\*\*"[^]*user: nobody[^]*MAIL: "\*\*\*"/)
 })

@@ -29,7 +29,7 @@ const UNKNOWN: LeftOut = [
 ]
 /** Keys whose values are never printed. */
 const MAY_BE_SECRET =
-  /^(Exec(?!Paths)|Environment$|SetCredential|StandardInput(Text|Data)|command|environment|password|username)/
+  /^(command|environment|password|username)/
 
 /**
  * Tracks which lines of a file the importer has handled. The importer gets a line only through `take`,

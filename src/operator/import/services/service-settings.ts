@@ -1,16 +1,13 @@
-/** The code that the readers of systemd units, supervisord.conf and Procfiles share. */
+/** Converts values of a supervisord.conf into the settings of a service. */
 import { basename, dirname } from 'node:path'
 import { shellQuote } from '../../../base/tools/index.ts'
 import { SIGNALS } from '../../../host/supervisor/schema.ts'
 import { type LineAccount, type FileLine, Refusal } from './account.ts'
-import type { ImportEffect } from '../differences.ts'
 import type { ImportHost } from '../imported.ts'
 
 export type Variables = Readonly<Record<string, string>>
 
 export const VARIABLE_NAME = /^[A-Za-z_]\w*$/
-/** The duration that is used in place of "no limit": 24 hours. */
-export const LONGEST_MS = 86_400_000
 
 /** Makes a valid name for a service. */
 export function serviceName(name: string): string {
@@ -27,17 +24,13 @@ export function commandOf(words: readonly string[]): string | readonly string[] 
   return isPlainProgram && !/[\r\n]/.test(words.join('')) ? words.map(shellQuote).join(' ') : words
 }
 
-export function durationOf(ms: number): string {
-  return ms % 1000 === 0 ? `${ms / 1000}s` : `${ms}ms`
-}
-
 /** The signals of Linux on amd64 and arm64, from 1 on. */
 const SIGNAL_NAMES =
   `HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP TSTP
   TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS`.split(/\s+/)
 
 /** Reads `TERM`, `SIGTERM` or `15`. */
-export function signalNamed(name: string): string | undefined {
+function signalNamed(name: string): string | undefined {
   const found = SIGNAL_NAMES.find((known, index) =>
     [known, `SIG${known}`, String(index + 1)].includes(name),
   )
@@ -64,14 +57,12 @@ export function userOf(account: LineAccount, line: FileLine, given: string, host
 /**
  * Chooses the user for programs whose file specifies no user. Root must not run commands from a file
  * that another user can change.
- * @param effect the effect to report if exactly one user besides root can change the file
  * @returns undefined if only root can change the file
  */
 export function userForFile(
   account: LineAccount,
   path: string,
   host: ImportHost,
-  effect: ImportEffect,
 ): string | undefined {
   const writers = host.writersOf(path)
   if (writers.length === 0) return undefined
@@ -80,7 +71,7 @@ export function userForFile(
   const why = isOnlyWriter ? 'that user can' : 'other users than root can'
   account.name(
     path,
-    isOnlyWriter ? effect : 'behaviour',
+    'behaviour',
     `Services without a user run as ${user}, not as root, because ${why} change this file. For another user, change \`user\``,
   )
   return user
@@ -154,7 +145,7 @@ export function listenerIn(
   return port === undefined ? undefined : { port, ...(/^(?!0\.)\d+(\.\d+){3}$/.test(ip) && { ip }) }
 }
 
-export function portIn(text: string | undefined): number | undefined {
+function portIn(text: string | undefined): number | undefined {
   const port = /^[1-9]\d*$/.test(text ?? '') ? Number(text) : 0
   return port > 0 && port < 65_536 ? port : undefined
 }

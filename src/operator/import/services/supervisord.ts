@@ -159,7 +159,7 @@ function readingOf(account: LineAccount, { path }: SourceFile, host: ImportHost)
   return {
     account,
     host,
-    starter: () => userForFile(account, path, host, 'behaviour'),
+    starter: () => userForFile(account, path, host),
     last: (section, key) => account.take(line => line.section === section && line.key === key).at(-1),
   }
 }
