@@ -1,6 +1,6 @@
 /**
  * event-log: a history on disk of members, services, the agent, changes to HAProxy, commands,
- * drains and the guards that protect pools. Its size is limited, and a crash does not damage
+ * drains, delayed stops and outliers. Its size is limited, and a crash does not damage
  * it. Records are lines with a checksum, in segment files. Each segment starts with a snapshot
  * of the pools, so that past pools can be rebuilt.
  */
