@@ -310,9 +310,7 @@ export class DemoTier extends Tier {
   async killServer(server: DemoServer): Promise<void> {
     const web = await this.webOf(server)
     this.#forget(server)
-    const all = [server.agent.process.identity, web].filter(
-      identity => identity !== undefined,
-    )
+    const all = [server.agent.process.identity, web].filter(identity => identity !== undefined)
     for (const identity of all) signalProcess(identity, 'SIGKILL')
     await untilGone(this.#clock, all)
   }

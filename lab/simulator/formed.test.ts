@@ -74,7 +74,12 @@ test('all members know of a join, a leave and a crash within twice the theoretic
 test('with Lifeguard, slow members declare far fewer healthy members dead than without (arXiv 1707.00788)', () => {
   const slow = ['m1', 'm2', 'm3']
   const falsePositives = (timing: Partial<Timing>) => {
-    const ring = new SimulatedRing({ members: 32, seed: 1, formed: true, timing: { suspicionMult: 5, ...timing } })
+    const ring = new SimulatedRing({
+      members: 32,
+      seed: 1,
+      formed: true,
+      timing: { suspicionMult: 5, ...timing },
+    })
     let count = 0
     ring.onChange = (_observer, change, { name }) => {
       if (change === 'leave' && !slow.includes(name)) count++

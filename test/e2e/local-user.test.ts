@@ -32,7 +32,10 @@ test("commands use sockets of the agent's user, and no port gives rights", async
 test("without an address, Serf's commands reach an agent that has no RPC port, over its socket", async () => {
   await using tier = await Tier.open()
   const agent = tier.muster('web-1', 1, { event_handlers: ['query:load=echo 0.5'] })
-  await eventually(() => agent.process.output, output => output.includes('rpc=off'))
+  await eventually(
+    () => agent.process.output,
+    output => output.includes('rpc=off'),
+  )
   const env = { MUSTER_API_SOCKET: agent.socket }
   const serf = (...words: string[]) =>
     spawnSync(process.execPath, [MUSTER, 'serf', ...words], { env, encoding: 'utf8' }).stdout

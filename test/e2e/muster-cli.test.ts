@@ -119,10 +119,7 @@ test('without an agent, commands name the log of the unit and the error in the c
 
 test('muster serf monitor and muster members -watch run until Ctrl-C and exit with 0', async () => {
   const watch = new TestProcess([process.execPath, MUSTER, 'members', '-watch'], env)
-  const monitor = new TestProcess(
-    [process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'],
-    env,
-  )
+  const monitor = new TestProcess([process.execPath, MUSTER, 'serf', 'monitor', '-log-level=err'], env)
   const heard = (command: TestProcess, text: string) =>
     eventually(
       () => command.output,
@@ -135,16 +132,11 @@ test('muster serf monitor and muster members -watch run until Ctrl-C and exit wi
     () => monitor.output.includes('"user"'),
   )
   await muster('serf', 'tags', '-set', 'release=7')
-  await Promise.all([
-    heard(watch, 'updated'),
-    heard(monitor, 'Event: "member-update"'),
-  ])
+  await Promise.all([heard(watch, 'updated'), heard(monitor, 'Event: "member-update"')])
   expect(watch.output).toMatch(
     /^n1 {2}127\.0\.72\.1:7946 {2}alive {2}role=web\n\S+Z {2}n1 {2}updated .*release=7/,
   )
-  expect(
-    await Promise.all([watch, monitor].map(command => command.end('SIGINT'))),
-  ).toEqual([0, 0])
+  expect(await Promise.all([watch, monitor].map(command => command.end('SIGINT')))).toEqual([0, 0])
 })
 
 test("a link named serf behaves like Serf's command, exit status included", async () => {

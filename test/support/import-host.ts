@@ -11,9 +11,7 @@ export function hostWith(files: Readonly<Record<string, string>> = {}): ImportHo
     },
     findAccount: user => {
       if (user === 'root' || user === '0') return { name: 'root', home: '/root' }
-      return user === 'shop' || user === '900'
-        ? { name: 'shop', home: '/home/shop' }
-        : undefined
+      return user === 'shop' || user === '900' ? { name: 'shop', home: '/home/shop' } : undefined
     },
     writersOf: path => (path.startsWith('/home/shop/') ? ['shop'] : []),
   }

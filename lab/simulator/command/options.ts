@@ -146,7 +146,10 @@ function addTraffic(sim: Command, runs: Runs): void {
     .action((options: TrafficOptions) => runs.traffic(options))
 }
 
-function withRunOptions(command: Command, defaults: { readonly seeds: string; readonly from: string }): Command {
+function withRunOptions(
+  command: Command,
+  defaults: { readonly seeds: string; readonly from: string },
+): Command {
   return command
     .option(
       '--seeds <N>',

@@ -13,7 +13,14 @@ import {
   membersText,
   printableMember,
 } from '../output/members-text.ts'
-import { formatOf, interruptSignal, parseFormat, print, printJson, printMessage } from '../output/output.ts'
+import {
+  formatOf,
+  interruptSignal,
+  parseFormat,
+  print,
+  printJson,
+  printMessage,
+} from '../output/output.ts'
 import { withAgent } from '../serf/connect.ts'
 import {
   parseOptions,

@@ -1,19 +1,9 @@
 /** This host, as `muster import` sees it. */
 import { readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { hostname } from 'node:os'
-import {
-  findAccount,
-  foreignEntriesOf,
-  hasCode,
-  isRoot,
-  messageOf,
-} from '../../base/tools/index.ts'
+import { findAccount, foreignEntriesOf, hasCode, isRoot, messageOf } from '../../base/tools/index.ts'
 import { systemWorld } from '../../config/index.ts'
-import {
-  type ImportHost,
-  ImportError,
-  type SourceFile,
-} from '../../operator/import/index.ts'
+import { type ImportHost, ImportError, type SourceFile } from '../../operator/import/index.ts'
 
 export const thisHost: ImportHost = {
   name: hostname(),

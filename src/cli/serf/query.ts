@@ -1,7 +1,15 @@
 import type { QueryAnswer } from '../../gossip/serf/index.ts'
 import { sortedRecord } from '../output/sorted.ts'
 import { withAgent } from './connect.ts'
-import { type Console, parseOptions, parseTags, printError, printErrorAndHelp, printLine, type SerfCommand } from './console.ts'
+import {
+  type Console,
+  parseOptions,
+  parseTags,
+  printError,
+  printErrorAndHelp,
+  printLine,
+  type SerfCommand,
+} from './console.ts'
 import { jsonText } from './go-text.ts'
 import { TOO_MANY_ARGUMENTS } from './texts.ts'
 

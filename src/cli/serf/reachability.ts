@@ -13,13 +13,20 @@ export const serfCommand: SerfCommand = async (args, console) => {
     printLine(console, 'Starting reachability test...')
     return runOrPrintError(console, 'Error sending query', async () => {
       const acks = await askForAcks(client, console, parsed.flags.verbose === true, signal)
-      return signal.aborted ? printError(console, 'Test interrupted') : printResult(console, alive, acks)
+      return signal.aborted
+        ? printError(console, 'Test interrupted')
+        : printResult(console, alive, acks)
     })
   })
 }
 
 /** @returns the names of the members that have answered, with duplicates */
-async function askForAcks(client: RpcClient, console: Console, isVerbose: boolean, signal: AbortSignal): Promise<string[]> {
+async function askForAcks(
+  client: RpcClient,
+  console: Console,
+  isVerbose: boolean,
+  signal: AbortSignal,
+): Promise<string[]> {
   // Members answer Serf's query `_serf_ping` only with acks.
   const answers = await client.query({ name: '_serf_ping', wantAck: true }, signal)
   const startedMs = console.clock.nowMs()

@@ -232,8 +232,12 @@ test('an unknown path or method is refused with a list of the known ones', async
 })
 
 test('a number in a query reaches the handler, and an invalid one is refused with the reason', async () => {
-  await using _api = await serve({ 'GET /v1/history': ({ before }) => Promise.reject(new NotFoundError(JSON.stringify({ before }))) })
-  await expect(apiRequest(socketPath, 'GET /v1/history', { before: 41 })).rejects.toThrow('{"before":41}')
+  await using _api = await serve({
+    'GET /v1/history': ({ before }) => Promise.reject(new NotFoundError(JSON.stringify({ before }))),
+  })
+  await expect(apiRequest(socketPath, 'GET /v1/history', { before: 41 })).rejects.toThrow(
+    '{"before":41}',
+  )
   await expect(apiRequest(socketPath, 'GET /v1/history', { before: -1 })).rejects.toThrow(
     'before: "-1" is not a whole number',
   )

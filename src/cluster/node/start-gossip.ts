@@ -7,11 +7,7 @@ import {
   type Scope,
 } from '../../base/tools/index.ts'
 import { Keyring } from '../../gossip/memberlist/index.ts'
-import {
-  type Serf,
-  type SerfConfig,
-  startSerf,
-} from '../../gossip/serf/index.ts'
+import { type Serf, type SerfConfig, startSerf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
 import { type RingAlert, toSentence } from './sentences.ts'
 

@@ -258,7 +258,8 @@ export function startHandlers(
   const coalescer = coalesceEvents(event => handlers.handle(event), clock, { keepsAll: true })
   scope.defer(() => coalescer.flush())
   const listener = (event: SerfEvent) => {
-    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event)) coalescer(event)
+    if (!handlers.isEmpty && !deps.isHidden(event) && !isLeaveOf(config.node.name, event))
+      coalescer(event)
   }
   for (const event of early) listener(event)
   scope.defer(serf.onEvent(listener))

@@ -209,8 +209,7 @@ export class FailureDetector {
   }
 
   #sendPing({ target, ping }: Probe): void {
-    if (target.state === 'alive')
-      return this.#sender.sendWithGossip(addressOf(target), target, ping)
+    if (target.state === 'alive') return this.#sender.sendWithGossip(addressOf(target), target, ping)
     // Lifeguard's buddy system: the target learns at once that it is suspect, and can refute.
     const { incarnation, name: node } = target
     const from = this.#membership.local.name

@@ -15,12 +15,12 @@ export { addToMusterYaml, yamlWithoutSecrets } from './muster-yaml.ts'
 export function importFile(file: SourceFile, host: ImportHost): Imported {
   const { path, text } = file
   if (/^\s*\[(program:|supervisord\])/m.test(text)) return importSupervisord(file, host)
-  if (path.endsWith('.service') || /^\s*\[Service\]/m.test(text)) 
-    throw new ImportError(`${path} is a systemd unit, which Muster does not convert. docs/guides/importing.md shows how to write it as a service`)
-  if (/procfile[^/]*$/i.test(path)) 
+  if (path.endsWith('.service') || /^\s*\[Service\]/m.test(text))
+    throw new ImportError(
+      `${path} is a systemd unit, which Muster does not convert. docs/guides/importing.md shows how to write it as a service`,
+    )
+  if (/procfile[^/]*$/i.test(path))
     throw new ImportError(`${path} needs no import, because muster deploy reads a Procfile itself`)
   if (/^\s*(frontend|backend|listen)\s/m.test(text)) return importHaproxy(file)
-  throw new ImportError(
-    `${path} is neither a haproxy.cfg nor a supervisord.conf`,
-  )
+  throw new ImportError(`${path} is neither a haproxy.cfg nor a supervisord.conf`)
 }

@@ -33,7 +33,8 @@ function node(hosts: Set<number>, answers: (address: string) => boolean = () => 
     async join(addresses: readonly string[]) {
       const address = addresses[0] as string
       joins.push(address)
-      if (!answers(address)) return { contacted: 0, answered: [], errors: [{ address, error: 'refused' }] }
+      if (!answers(address))
+        return { contacted: 0, answered: [], errors: [{ address, error: 'refused' }] }
       const [ip = '', port = ''] = address.split(':')
       others.set(address, { name: address, ip, port: Number(port), isAlive: true })
       return { contacted: 1, answered: [{ ip, port: Number(port) }], errors: [] }

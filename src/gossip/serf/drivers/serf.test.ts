@@ -53,7 +53,10 @@ test('an address that does not answer does not delay the join of another address
 })
 
 test('new tags replace the earlier ones on the other node too, and its listeners are told', async () => {
-  const [self, other] = await Promise.all([started('self', { tags: { role: 'web' } }), started('other')])
+  const [self, other] = await Promise.all([
+    started('self', { tags: { role: 'web' } }),
+    started('other'),
+  ])
   await self.join([`127.0.0.1:${other.boundPort}`])
   let tags: SerfConfig['tags'] | undefined
   other.onChange(() => (tags = other.members().find(({ name }) => name === 'self')?.tags))

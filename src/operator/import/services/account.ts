@@ -28,8 +28,7 @@ const UNKNOWN: LeftOut = [
   'Muster does not know this line, and leaves it out. Check whether the program needs it',
 ]
 /** Keys whose values are never printed. */
-const MAY_BE_SECRET =
-  /^(command|environment|password|username)/
+const MAY_BE_SECRET = /^(command|environment|password|username)/
 
 /**
  * Tracks which lines of a file the importer has handled. The importer gets a line only through `take`,

@@ -59,11 +59,7 @@ export function userOf(account: LineAccount, line: FileLine, given: string, host
  * that another user can change.
  * @returns undefined if only root can change the file
  */
-export function userForFile(
-  account: LineAccount,
-  path: string,
-  host: ImportHost,
-): string | undefined {
+export function userForFile(account: LineAccount, path: string, host: ImportHost): string | undefined {
   const writers = host.writersOf(path)
   if (writers.length === 0) return undefined
   const user = writers.find(writer => writer !== undefined) ?? 'nobody'

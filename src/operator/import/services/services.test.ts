@@ -31,9 +31,19 @@ test('a port in the options or in PORT is guessed, but not one to which a progra
 })
 
 test('all that a program loses is named at once, and lines with the same advice stand together', () => {
-  const { named, printed, yaml } = imported(CONF, '[program:a]\ncommand=a\nstopsignal=STOP\nnew=1\numask=077\nnewer=1')
-  expect(named.map(line => line.split(' ', 2).join(' ')).sort()).toEqual(['behaviour 4', 'behaviour 5', 'behaviour 6', 'refused 3'])
-  expect(printed).toContain(`${CONF}:4: new=…\n  ${CONF}:6: newer=…\n    Muster does not know this line`)
+  const { named, printed, yaml } = imported(
+    CONF,
+    '[program:a]\ncommand=a\nstopsignal=STOP\nnew=1\numask=077\nnewer=1',
+  )
+  expect(named.map(line => line.split(' ', 2).join(' ')).sort()).toEqual([
+    'behaviour 4',
+    'behaviour 5',
+    'behaviour 6',
+    'refused 3',
+  ])
+  expect(printed).toContain(
+    `${CONF}:4: new=…\n  ${CONF}:6: newer=…\n    Muster does not know this line`,
+  )
   expect(yaml).toContain(`# not as before: ${CONF}:5: umask=077`)
 })
 
@@ -96,7 +106,8 @@ numprocs=2
 
 const START = '[program:shop]\ncommand=/bin/shop\n'
 const SECTIONS = ['', '', '', '[supervisord]\n', '[eventlistener:a]\n', '[group:a]\n', '[DEFAULT]\n']
-const KEYS = `command directory user environment numprocs autostart autorestart exitcodes startsecs startretries stopsignal stopwaitsecs
+const KEYS =
+  `command directory user environment numprocs autostart autorestart exitcodes startsecs startretries stopsignal stopwaitsecs
   stopasgroup killasgroup priority umask stdout_logfile serverurl`.split(/\s+/)
 /** The lines that say what holds anyway. */
 const DEFAULT_LINE = /^(autostart=yes|stopasgroup=(false|0)|exitcodes=0|user=0)$/
@@ -120,32 +131,36 @@ const VALUES = fc.oneof(
 )
 
 test('no line of a supervisord.conf can be dropped: it changes the settings, or it is named', () => {
-    const key = fc.oneof(
-      { arbitrary: fc.constantFrom(...KEYS), weight: 4 },
-      fc.stringMatching(/^[a-z]{9,12}$/),
-    )
-    const line = fc.oneof(
-      { arbitrary: fc.tuple(key, VALUES).map(pair => pair.join('=')), weight: 9 },
-      key,
-    )
-    const before = imported(CONF, START).services
-    const isAccounted = (section: string, added: string) => {
-      fc.pre(!DEFAULT_LINE.test(added))
-      const { services, differences } = imported(CONF, `${START}${section}${added}\n`)
-      const number = `${START}${section}`.split('\n').length
-      if (!differences.some(difference => difference.line === number))
-        expect(services).not.toEqual(before)
-    }
-    fc.assert(fc.property(fc.constantFrom(...SECTIONS), line, isAccounted), { numRuns: 300 })
+  const key = fc.oneof(
+    { arbitrary: fc.constantFrom(...KEYS), weight: 4 },
+    fc.stringMatching(/^[a-z]{9,12}$/),
+  )
+  const line = fc.oneof(
+    { arbitrary: fc.tuple(key, VALUES).map(pair => pair.join('=')), weight: 9 },
+    key,
+  )
+  const before = imported(CONF, START).services
+  const isAccounted = (section: string, added: string) => {
+    fc.pre(!DEFAULT_LINE.test(added))
+    const { services, differences } = imported(CONF, `${START}${section}${added}\n`)
+    const number = `${START}${section}`.split('\n').length
+    if (!differences.some(difference => difference.line === number))
+      expect(services).not.toEqual(before)
+  }
+  fc.assert(fc.property(fc.constantFrom(...SECTIONS), line, isAccounted), { numRuns: 300 })
 })
 
 test('no difference prints a secret', () => {
-  const program = '[program:a]\ncommand=a "hunter\nenvironment=A=hunter@x\npassword=hunter\nnew=hunter\nhunter\nhunter2x=='
+  const program =
+    '[program:a]\ncommand=a "hunter\nenvironment=A=hunter@x\npassword=hunter\nnew=hunter\nhunter\nhunter2x=='
   expect(imported(CONF, program).printed).not.toContain('hunter')
 })
 
 test('the settings that are printed have no value of a variable, also not in a command', () => {
-  const { yaml, shown } = imported(CONF, '[program:a]\ncommand=/bin/shop %(ENV_A)s\nenvironment=A=hunter')
+  const { yaml, shown } = imported(
+    CONF,
+    '[program:a]\ncommand=/bin/shop %(ENV_A)s\nenvironment=A=hunter',
+  )
   expect(yaml).toContain('hunter')
   expect(shown()).not.toContain('hunter')
   expect(shown()).toMatch(/cwd: \/[^]*A: "\*\*\*"/)
