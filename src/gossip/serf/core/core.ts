@@ -9,7 +9,7 @@ import {
 import { type Coordinate, decodePingPayload, encodePingPayload } from './coordinate.ts'
 import { Coordinates } from './coordinates.ts'
 import { type SerfEffect, tooFarAhead, warning } from '../effects.ts'
-import type { SerfState } from '../gossip-backend.ts'
+import type { SerfState } from '../serf-types.ts'
 import { LamportClock, type LTime } from '../lamport.ts'
 import type { SerfMember } from '../member.ts'
 import { type IntentOutcome, MemberTable } from './member-table.ts'

@@ -1,7 +1,7 @@
 import { type Address, formatAddress, ipFromBytes, type Random } from '../../../base/tools/index.ts'
 import { BroadcastQueue, sameBytes } from '../../memberlist/index.ts'
 import { type ReceivedQuery, type SerfEffect, tooFarAhead, warning } from '../effects.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 import { MessageTooLargeError, ResponseRefusedError, SerfStateError } from '../errors.ts'
 import { encodeFilters, filtersMatch } from './query-filters.ts'
 import { isKeyQuery } from '../keys/key-query.ts'

@@ -6,7 +6,7 @@ import {
   encodeMsgpack,
   wire,
 } from '../../../base/codec/index.ts'
-import type { QueryFilters } from '../gossip-backend.ts'
+import type { QueryFilters } from '../serf-types.ts'
 import { ExpressionRefusedError, LinearRegex, PROGRAM_SIZE_MAX } from './linear-regex.ts'
 import { type Tags, tagValue } from '../tags.ts'
 

@@ -17,14 +17,7 @@ import { isMemberEvent } from '../coalesce.ts'
 import type { Coordinate } from '../core/coordinate.ts'
 import type { SerfCore } from '../core/core.ts'
 import type { QueryAnswer, ReceivedQuery, SerfEffect } from '../effects.ts'
-import type {
-  DirectOptions,
-  GossipBackend,
-  JoinOptions,
-  QueryParams,
-  SerfState,
-  SerfAlert,
-} from '../gossip-backend.ts'
+import type { DirectOptions, JoinOptions, QueryParams, SerfState, SerfAlert } from '../serf-types.ts'
 import { BroadcastTimeoutError, SerfStateError } from '../errors.ts'
 import type { ConflictLostEvent, QueryEvent, SerfEvent } from '../events.ts'
 import { type KeyOperation, KeyRequests } from '../keys/key-requests.ts'
@@ -53,8 +46,8 @@ const KEY_QUERIES_MAX = 64
  */
 const RIVAL_PINGS = { pauseMs: 5_000, unansweredMax: 4 }
 
-/** A running agent. `startSerf` creates it. */
-export class Serf implements GossipBackend {
+/** This node's access to the cluster: members, tags, events and queries. `startSerf` creates it. */
+export class Serf implements AsyncDisposable {
   readonly #config: CompleteSerfConfig
   readonly #deps: Deps
   readonly #core: SerfCore
@@ -174,6 +167,7 @@ export class Serf implements GossipBackend {
     return self
   }
 
+  /** All known members in any state, including this node. */
   members(): SerfMember[] {
     return this.#core.members()
   }
@@ -243,16 +237,21 @@ export class Serf implements GossipBackend {
     })
   }
 
+  /**
+   * Calls the listener for each event. Errors of the listener are logged.
+   * @returns a function that removes the listener
+   */
   onEvent(listener: (event: SerfEvent) => void): () => void {
     return this.#events.add(listener)
   }
 
+  /** Calls the listener when `members()` changes. */
   onChange(listener: () => void): () => void {
     return this.#changes.add(listener)
   }
 
   /**
-   * Joins the cluster through these addresses.
+   * Joins the cluster through these addresses. The result lists the addresses that failed.
    * @param addresses `host`, `host:port` or `name/host:port`
    * @throws SerfStateError after a leave
    */
@@ -310,7 +309,10 @@ export class Serf implements GossipBackend {
     this.#perform(this.#core.events.send(name, payload, coalesce))
   }
 
-  /** @throws MessageTooLargeError */
+  /**
+   * @returns acknowledgements and responses as they arrive, until the deadline
+   * @throws MessageTooLargeError
+   */
   async query(params: QueryParams): Promise<Feed<QueryAnswer>> {
     if (this.state() === 'shutdown') throw new SerfStateError('query after shutdown')
     const { ltime, effects } = this.#core.queries.send(params, this.#nowMs())

@@ -3,7 +3,7 @@ import { decodeBase64 } from './base64.ts'
 import type { QueryAnswer } from '../effects.ts'
 import { KeyRequests } from './key-requests.ts'
 import { decodeSerfMessage, encodeSerfMessage, type KeyResponse } from '../messages.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 
 const KEY = 'AAECAwQFBgcICQoLDA0ODw=='
 

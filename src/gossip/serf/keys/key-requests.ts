@@ -3,7 +3,7 @@ import { ifValid } from '../../../base/codec/index.ts'
 import { decodeBase64 } from './base64.ts'
 import type { QueryAnswer } from '../effects.ts'
 import { decodeSerfMessage, encodeSerfMessage, type KeyResponse } from '../messages.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 
 export type KeyOperation = 'install' | 'use' | 'remove' | 'list'
 

@@ -1,7 +1,7 @@
 import type { JoinResult } from '../../memberlist/index.ts'
 import type { Coordinate } from '../core/coordinate.ts'
 import type { QueryAnswer } from '../effects.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 import type { SerfEvent } from '../events.ts'
 import type { KeyOperation, KeySummary } from '../keys/key-requests.ts'
 import type { SerfMember } from '../member.ts'

@@ -1,5 +1,5 @@
 import { type Clock, type Deps, type Log, messageOf } from '../../../base/tools/index.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 import type { QueryEvent, SerfEvent } from '../events.ts'
 import type { SerfMember } from '../member.ts'
 import {

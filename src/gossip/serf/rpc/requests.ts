@@ -1,5 +1,5 @@
 import { wire } from '../../../base/codec/index.ts'
-import type { QueryParams } from '../gossip-backend.ts'
+import type { QueryParams } from '../serf-types.ts'
 import { dictionary } from '../messages.ts'
 import { bool, encodeRecord, int64, payload, seq, type Seq, text } from './records.ts'
 

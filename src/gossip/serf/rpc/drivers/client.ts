@@ -4,7 +4,7 @@ import { asMap, asText, type Decoded, wire } from '../../../../base/codec/index.
 import type { Coordinate } from '../../core/coordinate.ts'
 import type { SerfMember } from '../../member.ts'
 import type { QueryAnswer } from '../../effects.ts'
-import type { QueryParams } from '../../gossip-backend.ts'
+import type { QueryParams } from '../../serf-types.ts'
 import type { KeyOperation, KeySummary } from '../../keys/key-requests.ts'
 import {
   RpcAuthError,

@@ -1,8 +1,4 @@
-import type { JoinResult } from '../memberlist/index.ts'
-import type { QueryAnswer } from './effects.ts'
-import type { SerfEvent } from './events.ts'
-import type { SerfMember } from './member.ts'
-import type { Tags } from './tags.ts'
+/** The parameters, states and alerts of `Serf`. */
 
 export type SerfAlert =
   /**
@@ -28,43 +24,6 @@ export type SerfAlert =
    * sender's address.
    */
   | { readonly code: 'untrusted-packets'; readonly ip: string }
-
-/**
- * The Muster agent's access to the ring of all nodes. There are two gossip backends: our own
- * gossip (`startSerf`), and a real Serf agent on this host (`startRemoteSerf`).
- */
-export interface GossipBackend extends AsyncDisposable {
-  state(): SerfState
-  local(): SerfMember
-  /** All known members in any state, including this node. */
-  members(): SerfMember[]
-  tags(): Record<string, string>
-  stats(): Record<string, string>
-  alerts(): SerfAlert[]
-  /**
-   * Calls the listener for each event. Errors of the listener are logged.
-   * @returns a function that removes the listener
-   */
-  onEvent(listener: (event: SerfEvent) => void): () => void
-  /** Calls the listener when `members()` changes. */
-  onChange(listener: () => void): () => void
-  /**
-   * Joins the ring through these addresses. The result lists the addresses that failed.
-   * @throws SerfStateError after leave or stop
-   */
-  join(addresses: readonly string[], options?: JoinOptions): Promise<JoinResult>
-  /** Leaves gracefully, so that this node counts as left, not failed. */
-  leave(options?: DirectOptions): Promise<void>
-  /** Marks a failed member as left on all nodes. @param prune also removes the member */
-  forceLeave(name: string, prune?: boolean): Promise<void>
-  /** Replaces Muster's tags. The tags in a real Serf agent's configuration stay. */
-  setTags(tags: Tags, options?: DirectOptions): Promise<void>
-  userEvent(name: string, payload: Uint8Array, coalesce?: boolean): Promise<void>
-  /** @returns acknowledgements and responses as they arrive, until the deadline */
-  query(params: QueryParams): Promise<AsyncIterable<QueryAnswer>>
-  /** Stops without telling the other members. Can be called twice. */
-  stop(): Promise<void>
-}
 
 export type SerfState = 'alive' | 'leaving' | 'left' | 'shutdown'
 
