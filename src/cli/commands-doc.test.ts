@@ -7,7 +7,19 @@ const lines = readFileSync(new URL('../../docs/reference/commands.md', import.me
   '\n',
 )
 /** Options that many commands have; docs/reference/commands.md describes them once. */
-const SHARED = ['-output', '-o', '-socket', '-rpc-addr', '-rpc-auth', '-format', '-help', '-h']
+const SHARED = [
+  '-output',
+  '-o',
+  '-socket',
+  '-rpc-addr',
+  '-rpc-auth',
+  '-format',
+  '-file',
+  '-f',
+  '-host',
+  '-help',
+  '-h',
+]
 
 const isIn = (text: string) => (flag: string) => new RegExp(`(?<![\\w-])-?${flag}(?![\\w-])`).test(text)
 

@@ -41,11 +41,9 @@ const SOCKET_NAME_BYTES = 30
 /**
  * Adds names and addresses of this machine, and keys and tags from files. The result is valid
  * only if no problem was reported.
- * @param source the settings without defaults
  */
 export function completeSettings(
   settings: Settings,
-  source: unknown,
   world: ConfigWorld,
   report: ProblemReporter,
 ): CompleteSettings {

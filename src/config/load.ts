@@ -118,7 +118,7 @@ export function loadConfig(input: ConfigInput, world: ConfigWorld = systemWorld)
   const readEnvFile: ConfigWorld['readEnvFile'] = (path, user) =>
     (texts[path] = world.readEnvFile(path, user))
   const checked = settings as NonNullable<typeof settings>
-  const config = completeSettings(checked, all.value, { ...world, readEnvFile }, report)
+  const config = completeSettings(checked, { ...world, readEnvFile }, report)
   checkRootPaths(config, files, world, report)
   assertNoProblems(problems)
   const userSettings = withoutDefaults(settings, all.value) as object

@@ -10,8 +10,6 @@ import { Command } from './text.tsx'
 interface Props extends ReportAction {
   /** The message after a success. Needed only if the page does not show the result. */
   readonly done?: string
-  /** A confirmation text that says what will happen. If it is set, the action needs a second click. */
-  readonly question?: string
   /**
    * If true, the operator must enter a reason before the action runs. If the agent then refuses the
    * action as unsafe, the operator can force it by entering a reason a second time.
@@ -20,13 +18,13 @@ interface Props extends ReportAction {
 }
 
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
-export function Action({ label, command = '', method, path, done = '', question, takesReason }: Props) {
+export function Action({ label, command = '', method, path, done = '', takesReason = false }: Props) {
   const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
   const running = useSignal('') // the button can get another action before the answer comes
   const button = useRef<HTMLButtonElement>(null)
   if (!isLive.value) return null
   const { text, status, isAsking } = state.value.path === path ? state.value : {}
-  const isRefused = takesReason === true && status === 409
+  const isRefused = takesReason && status === 409
   const run = async (reason = '') => {
     if (running.value === path) return
     running.value = path
@@ -38,7 +36,6 @@ export function Action({ label, command = '', method, path, done = '', question,
     )
     if (running.value === path) running.value = ''
   }
-  const hasForm = question !== undefined || takesReason === true
   const isOpen = isAsking === true || isRefused
   return (
     <div class="action">
@@ -47,23 +44,23 @@ export function Action({ label, command = '', method, path, done = '', question,
           type="button"
           ref={button}
           aria-disabled={running.value === path}
-          onClick={() => (hasForm ? (state.value = { path, isAsking: !isOpen }) : void run())}
+          onClick={() => (takesReason ? (state.value = { path, isAsking: !isOpen }) : void run())}
         >
-          {isOpen ? 'Cancel' : hasForm ? `${label}…` : label}
+          {isOpen ? 'Cancel' : takesReason ? `${label}…` : label}
         </button>
       ) : (
         <small>{label}</small>
       )}
       {command !== '' && <Command text={command} />}
       <p role="status" class={status === undefined ? '' : 'look'}>
-        {isAsking ? question : text}
+        {text}
       </p>
       {isOpen && (
         <Form
           key={isRefused}
           label={isRefused ? `${label} anyway` : label}
           command={isRefused ? `${command} --force` : command}
-          reason={isRefused ? 'needed' : takesReason ? 'wanted' : 'none'}
+          needsReason={isRefused}
           run={reason => void run(reason)}
         />
       )}
@@ -74,7 +71,7 @@ export function Action({ label, command = '', method, path, done = '', question,
 interface FormProps {
   readonly label: string
   readonly command: string
-  readonly reason: 'needed' | 'wanted' | 'none'
+  readonly needsReason: boolean
   readonly run: (reason: string) => void
 }
 
@@ -82,7 +79,7 @@ interface FormProps {
  * The form that confirms an action. To force a refused action, the operator must type a reason again. So
  * pressing Enter twice forces nothing.
  */
-function Form({ label, command, reason, run }: FormProps) {
+function Form({ label, command, needsReason, run }: FormProps) {
   const typed = useSignal('')
   const input = useRef<HTMLInputElement>(null)
   useLayoutEffect(() => input.current?.focus(), [])
@@ -92,20 +89,18 @@ function Form({ label, command, reason, run }: FormProps) {
   }
   return (
     <form onSubmit={submit}>
-      {reason !== 'none' && (
-        <label>
-          {reason === 'needed' ? 'To go on all the same, give a reason' : 'Reason, for the history'}
-          <input
-            ref={input}
-            required={reason === 'needed'}
-            pattern=".*\S.*"
-            maxLength={200}
-            onInput={event => (typed.value = event.currentTarget.value)}
-          />
-        </label>
-      )}
+      <label>
+        {needsReason ? 'To go on all the same, give a reason' : 'Reason, for the history'}
+        <input
+          ref={input}
+          required={needsReason}
+          pattern=".*\S.*"
+          maxLength={200}
+          onInput={event => (typed.value = event.currentTarget.value)}
+        />
+      </label>
       <button type="submit">{label}</button>
-      {(typed.value || reason === 'needed') && (
+      {(typed.value || needsReason) && (
         <Command text={`${command} --reason ${typed.value ? shellQuote(typed.value) : '…'}`} />
       )}
     </form>

@@ -131,9 +131,7 @@ const SHORT_OPTION =
   /\b(?:puma|rails|rackup|unicorn|thin|next|flask|daphne|http-server|serve|memcached)\b.* -p ()(\d{2,5})(?= |$)/
 
 /** Finds the port in a command's options. `ip` is set if the program listens only there. */
-export function listenerIn(
-  command: string,
-): { readonly port: number; readonly ip?: string } | undefined {
+function listenerIn(command: string): { readonly port: number; readonly ip?: string } | undefined {
   const [, host = '', digits] =
     LISTEN_OPTION.exec(command) ?? ANY_ADDRESS.exec(command) ?? SHORT_OPTION.exec(command) ?? []
   const port = portIn(digits)
