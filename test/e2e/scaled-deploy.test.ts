@@ -38,8 +38,8 @@ async function standUp(
 }
 
 async function complete(...args: Parameters<typeof runDeploy>): Promise<void> {
-  const { end, error } = await runDeploy(...args)
-  expect(end, error?.message).toBe('done')
+  const { end, error, events } = await runDeploy(...args)
+  expect(end, JSON.stringify({ error, events })).toBe('done')
 }
 
 /** Waits for a condition that costs the agents some work. */
