@@ -1,7 +1,7 @@
 /** Makes schema/openapi.json and docs/reference/api.md from the table in `src/cluster/api/routes.ts`. */
 import * as z from 'zod'
 import * as answers from '../src/cluster/api/answers/index.ts'
-import type { Caller, ApiRoute } from '../src/cluster/api/route.ts'
+import type { Caller, PromisedRoute } from '../src/cluster/api/route.ts'
 import { ROUTES } from '../src/cluster/api/routes.ts'
 
 type Schema = z.core.JSONSchema.JSONSchema
@@ -15,7 +15,7 @@ interface Parameter {
 
 const SCHEMAS = '#/components/schemas/'
 const MEDIA_TYPES = { json: 'application/json', metrics: 'text/plain', events: 'text/event-stream' }
-const CALLERS: Readonly<Record<Caller, string>> = {
+const CALLERS: Readonly<Record<Exclude<Caller, 'balancer'>, string>> = {
   socket:
     "A local user who can open the agent's unix socket, `/run/muster/agent.sock`: root, or the agent's user. It needs no key.",
   metrics: 'A key from `muster dashboard --metrics`.',
@@ -25,7 +25,6 @@ const CALLERS: Readonly<Record<Caller, string>> = {
     'A key for which a link from `muster dashboard` was exchanged. Its changes are in the history, with its user.',
   link: 'The code in a link from `muster dashboard`.',
   ring: 'Another agent, on port 7947. It uses TLS 1.3 with a key that is derived from the ring key or the balancer key. If `cluster.allow_commands_from` is set, only those addresses may send a command.',
-  balancer: 'Another agent, if its key is derived from the balancer key.',
 }
 const KEYED_CALLERS: readonly Caller[] = ['metrics', 'viewer', 'operator', 'link']
 const NODE: Parameter = {
@@ -35,7 +34,7 @@ const NODE: Parameter = {
   schema: { type: 'string' },
 }
 
-const routes = Object.entries<ApiRoute>(ROUTES)
+const routes = Object.entries<PromisedRoute>(ROUTES)
 
 /** Returns `schema/openapi.json`, in OpenAPI 3.1. */
 export function openApiDocument(): string {
@@ -68,33 +67,23 @@ export function openApiDocument(): string {
 /** Returns `docs/reference/api.md`. */
 export function apiDocument(): string {
   const callers = Object.entries(CALLERS).map(([name, who]) => [`\`${name}\``, who])
-  const overview = routes.map(([endpoint, { rights, isCommand, summary }]) => [
-    linkTo(endpoint),
-    rights.join(', ').replace('ring', isCommand ? 'ring (command)' : 'ring'),
-    summary,
-  ])
   const blocks = [
     HEAD,
     '## Who may ask',
     table(['Caller', 'Is'], callers),
     KEYS_AND_ERRORS,
     '## Requests',
-    table(['Request', 'Callers', 'What it does'], overview),
     ...routes.flatMap(([endpoint, route]) => requestSection(endpoint, route)),
-    '## Answers',
-    ...Object.entries(answerSchemas()).flatMap(([name, schema]) => [
-      `### ${name}`,
-      ...schemaBlocks(schema),
-    ]),
   ]
   return `${blocks.join('\n\n')}\n`
 }
 
 const HEAD = `# The HTTP API
 
-<!-- Made from src/cluster/api/routes.ts and src/cluster/api/answers/. To renew: npx tsx scripts/renew.ts -->
+<!-- Made from src/cluster/api/routes.ts. To renew: npx tsx scripts/renew.ts -->
 
-Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../../schema/openapi.json) describes it for programs.
+Each agent has this API. The command line and the dashboard use it. [schema/openapi.json](../../schema/openapi.json) describes it for programs, and has the fields of each response.
+Paths under \`/internal\` are not part of it ([stability.md](stability.md)).
 
 \`\`\`sh
 sudo curl --unix-socket /run/muster/agent.sock 'http://localhost/v1/why?what=web-2'
@@ -106,14 +95,15 @@ Answers are JSON. A later version can add fields to them. Passwords and keys in 
 
 const KEYS_AND_ERRORS = `Keys and codes are sent as \`Authorization: Bearer …\`, to \`api.listen\` or to the dashboard's address ([dashboard.md](../guides/dashboard.md)).
 With a key, the agent sets the parameter \`user\` itself.
+A request that \`ring\` may send also takes the parameter \`node\`. The agent then passes it on to that member, which needs a cluster key.
 
 ## Errors
 
-An answer whose status is not 200 is an [ErrorAnswer](#erroranswer).
+An answer whose status is not 200 has one field, \`error\`: a sentence for a person.
 
 | Status | Meaning |
 |---|---|
-| 400, 413 | A parameter or the body is invalid, or the body has more than 64 KiB. |
+| 400 | A parameter is invalid. |
 | 401, 403 | The key is not valid, or the caller may not send this request. |
 | 404, 405 | The path, the method or the name in a parameter is not known. |
 | 409 | The agent refuses the change, for example because a pool would have too few servers. |
@@ -123,8 +113,8 @@ An answer whose status is not 200 is an [ErrorAnswer](#erroranswer).
 | 502 | The agent that \`node\` names does not answer. |
 | 503 | The agent starts or ends. |`
 
-function operationOf(endpoint: string, route: ApiRoute): object {
-  const { summary, rights, body, answer, format = 'json' } = route
+function operationOf(endpoint: string, route: PromisedRoute): object {
+  const { summary, rights, answer, format = 'json' } = route
   const keyed = rights.filter(caller => KEYED_CALLERS.includes(caller))
   return {
     operationId: endpoint
@@ -139,10 +129,6 @@ function operationOf(endpoint: string, route: ApiRoute): object {
       in: 'query',
       ...(parameter.schema.type === 'array' && { explode: false }),
     })),
-    requestBody: body && {
-      required: true,
-      content: { [MEDIA_TYPES.json]: { schema: jsonSchemaOf(body, 'input') } },
-    },
     responses: {
       200: { description: 'Success.', content: contentOf(MEDIA_TYPES[format], answer) },
       '4XX': { $ref: '#/components/responses/Error' },
@@ -155,18 +141,17 @@ function contentOf(mediaType: string, schemaName: string): object {
   return { [mediaType]: { schema: { $ref: SCHEMAS + schemaName } } }
 }
 
-function parametersOf({ query, rights }: ApiRoute): Parameter[] {
-  const { properties = {}, required = [] } = query === undefined ? {} : jsonSchemaOf(query, 'output')
-  const own = Object.entries(properties).map(([name, property]) => {
+function parametersOf(route: PromisedRoute): Parameter[] {
+  return [...ownParametersOf(route), ...(route.rights.includes('ring') ? [NODE] : [])]
+}
+
+function ownParametersOf({ query }: PromisedRoute): Parameter[] {
+  const { properties = {}, required = [] } =
+    query === undefined ? {} : z.toJSONSchema(query, { io: 'output', override: dropNoise })
+  return Object.entries(properties).map(([name, property]) => {
     const { description, ...schema } = property as Schema
     return { name, required: required.includes(name), description, schema }
   })
-  return rights.includes('ring') ? [...own, NODE] : own
-}
-
-function jsonSchemaOf(schema: z.ZodType, io: 'input' | 'output'): Schema {
-  const { $schema: _dialect, ...made } = z.toJSONSchema(schema, { io, override: dropNoise })
-  return made
 }
 
 /** In the mode `input`, an object allows more fields. So a client that checks answers survives a later version. */
@@ -191,17 +176,15 @@ function dropNoise({ jsonSchema: made }: { jsonSchema: Schema }): void {
   if (made.format === 'date-time') delete made.pattern
 }
 
-function requestSection(endpoint: string, route: ApiRoute): string[] {
-  const { summary, answer, format, body, isForBalancers, showsSecrets } = route
+function requestSection(endpoint: string, route: PromisedRoute): string[] {
+  const { summary, rights, isCommand, answer, format, isForBalancers, showsSecrets } = route
   const sentences = [
     summary,
     isForBalancers && 'Only balancers answer it.',
-    format === 'events'
-      ? `Each event of the answer is a ${linkTo(answer)}.`
-      : `The answer is ${linkTo(answer)}.`,
-    showsSecrets && 'No secret is hidden in it.',
+    showsSecrets && 'No secret is hidden in the response.',
   ]
-  const parameters = parametersOf(route).map(({ name, schema, required, description = '' }) => [
+  const callers = rights.map(name => `\`${name}\`${name === 'ring' && isCommand ? ' (command)' : ''}`)
+  const parameters = ownParametersOf(route).map(({ name, schema, required, description = '' }) => [
     `\`${name}\``,
     typeText(schema),
     `${required ? '**Needed.** ' : ''}${description}`,
@@ -209,57 +192,16 @@ function requestSection(endpoint: string, route: ApiRoute): string[] {
   return [
     `### ${endpoint}`,
     sentences.filter(Boolean).join(' '),
+    `Callers: ${callers.join(', ')}. ${format === 'events' ? 'Each event' : 'Response'}: \`${answer}\`.`,
     ...(parameters.length === 0 ? [] : [table(['Parameter', 'Takes', 'Meaning'], parameters)]),
-    ...(body === undefined
-      ? []
-      : ['The body of the request is JSON:', ...schemaBlocks(jsonSchemaOf(body, 'input'))]),
   ]
 }
 
-function schemaBlocks(schema: Schema): string[] {
-  const description = schema.description === undefined ? [] : [schema.description]
-  const forms = schema.oneOf ?? schema.anyOf
-  if (forms?.every(form => form.properties)) return [...description, ...forms.flatMap(schemaBlocks)]
-  if (schema.properties === undefined) return [...description, `Type: ${typeText(schema)}.`]
-  return [...description, table(['Field', 'Type', 'Meaning'], fieldRows(schema, ''))]
-}
-
-/** Lists the fields of an object, and those of the objects in it that have no name. */
-function fieldRows(schema: Schema, parent: string): string[][] {
-  const { properties = {}, required = [], items, additionalProperties: values, anyOf = [] } = schema
-  const own = Object.entries(properties as Record<string, Schema>).flatMap(([name, field]) => {
-    const path = parent === '' ? name : `${parent}.${name}`
-    const type = `${typeText(field)}${required.includes(name) ? '' : ', optional'}`
-    return [[`\`${path}\``, type, field.description ?? ''], ...fieldRows(field, path)]
-  })
-  return [
-    ...own,
-    ...anyOf.flatMap(form => fieldRows(form, parent)),
-    ...(isSchema(items) ? fieldRows(items, `${parent}[]`) : []),
-    ...(isSchema(values) ? fieldRows(values, `${parent}.<name>`) : []),
-  ]
-}
-
-function typeText(schema: Schema): string {
-  const { $ref, type, items, additionalProperties: values, minimum, maximum } = schema
-  const words = schema.const === undefined ? schema.enum : [schema.const]
-  const forms = schema.oneOf ?? schema.anyOf
-  if ($ref !== undefined) return linkTo($ref.slice(SCHEMAS.length))
+function typeText({ type, enum: words, items, minimum, maximum }: Schema): string {
   if (words !== undefined) return words.map(word => `\`${String(word)}\``).join(' or ')
-  if (forms !== undefined) return forms.map(typeText).join(' or ')
-  if (isSchema(items)) return `list of ${typeText(items)}`
-  if (isSchema(values)) return `map of ${typeText(values)}`
-  if (schema.format === 'date-time') return 'time in ISO 8601'
+  if (items !== undefined) return `list of ${typeText(items as Schema)}`
   if (maximum !== undefined) return `${String(type)} from ${minimum} to ${maximum}`
-  return type === 'string' ? 'text' : String(type ?? 'any value')
-}
-
-function isSchema(value: unknown): value is Schema {
-  return typeof value === 'object' && !Array.isArray(value)
-}
-
-function linkTo(heading: string): string {
-  return `[${heading}](#${heading.toLowerCase().replaceAll('/', '').replaceAll(' ', '-')})`
+  return type === 'string' ? 'text' : String(type)
 }
 
 function table(head: readonly string[], rows: readonly (readonly string[])[]): string {

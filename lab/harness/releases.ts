@@ -1,6 +1,7 @@
 /** Deploys a release through the agents' API, as `muster deploy` does after its work over SSH. */
 import { mkdirSync, writeFileSync } from 'node:fs'
-import { apiRequest, type DeployReport } from '../../src/cluster/api/index.ts'
+import { apiRequest } from '../../src/cluster/api/index.ts'
+import type { DeployReport } from '../../src/replicas/deploy/answers.ts'
 import { pathsOf } from '../../src/replicas/applications/schema.ts'
 import type { TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
@@ -28,22 +29,23 @@ export async function beginDeploy(
   const number = ++lastNumber
   const id = String(number).padStart(12, '0')
   for (const host of hosts) {
-    const ask = () => apiRequest(host.socket, 'GET /v1/application', { application })
+    const ask = () => apiRequest(host.socket, 'GET /internal/application', { application })
     const paths = pathsOf((await eventually(ask, Boolean)).stateDir, application)
     mkdirSync(paths.releases, { recursive: true })
     const release = { databases: [], settings: { services: servicesOf(host) } }
     writeFileSync(paths.release(id), JSON.stringify(release))
-    await apiRequest(host.socket, 'POST /v1/offer', { application, release: id, number })
+    await apiRequest(host.socket, 'POST /internal/offer', { application, release: id, number })
   }
   const { socket } = hosts[0] as TierAgent
   const names = hosts.map(({ name }) => name)
   const body = { id, application, number, hosts: names, watchFor, skipsPreDeploy: false }
-  await apiRequest(socket, 'POST /v1/application-deploy', { body })
-  const report = () => apiRequest(socket, 'GET /v1/deploy', { service: application, id, after: 0 })
+  await apiRequest(socket, 'POST /internal/application-deploy', { body })
+  const report = () =>
+    apiRequest(socket, 'GET /internal/deploy', { service: application, id, after: 0 })
   return {
     untilEvent: code => eventually(report, ({ events }) => events.some(event => event.code === code)),
     untilEnd: () => eventually(report, ({ end }) => end !== undefined),
-    interrupt: () => apiRequest(socket, 'POST /v1/deploy-interrupt', { id }),
+    interrupt: () => apiRequest(socket, 'POST /internal/deploy-interrupt', { id }),
   }
 }
 

@@ -14,7 +14,7 @@ export type Ending = 'stop' | 'handover'
  * belong to the agent's scope.
  */
 export interface Component {
-  /** The handlers of some routes of the HTTP API. `api/routes.ts` lists the routes. */
+  /** The handlers of some routes of the HTTP API. `routes.ts` joins their tables. */
   readonly api?: Partial<Handlers>
   /** Returns the problems for `status`, `doctor` and the dashboard. */
   alerts?(): readonly RaisedAlert[]

@@ -28,6 +28,7 @@ import { statusText } from './commands/status.ts'
 import { formatTable, printable, printableLines } from './output/table.ts'
 import { UsageError } from './output/usage-error.ts'
 import { waitForAgent } from './client/wait-for-agent.ts'
+import { ALL_ROUTES } from '../agent/routes.ts'
 
 test('a long option can have one dash or two, and all text after -- stays unchanged', () => {
   expect(withTwoDashes(['agent', '-node=a', '--bind', 'x', '-o', 'json', '--', '-name'])).toEqual([
@@ -132,7 +133,7 @@ test('commands wait for an agent that is starting', async () => {
   const socket = join(directory, 'a.sock')
   let asked = 0
   const backend = () => (++asked < 3 ? undefined : backendOf({ 'GET /v1/version': () => ({}) }))
-  const api = await startApi({ socketPath: socket }, { log: silentLog, backend })
+  const api = await startApi({ socketPath: socket }, { log: silentLog, routes: ALL_ROUTES, backend })
   expect(await waitForAgent({ socket })).toBe(true)
   await api[Symbol.asyncDispose]()
   expect(asked).toBe(3)
@@ -155,7 +156,7 @@ async function toldBy(routes: object, run: (socket: string) => Promise<void>) {
   try {
     await using _api = await startApi(
       { socketPath },
-      { log: silentLog, backend: () => backendOf(routes) },
+      { log: silentLog, routes: ALL_ROUTES, backend: () => backendOf(routes) },
     )
     await run(socketPath)
     const textOf = (calls: readonly (readonly unknown[])[]) =>

@@ -178,22 +178,22 @@ test(
     tier.muster('shop', 2, { cluster, services })
     const blog = tier.muster('blog', 3, { cluster })
     const ask = async ({ socket }: TierAgent, endpoint: string, request: object) =>
-      JSON.stringify(await apiRequest(socket, endpoint as 'GET /v1/facts', request))
+      JSON.stringify(await apiRequest(socket, endpoint as 'GET /internal/facts', request))
     const hasLine = (answer: string) => answer.includes('hidden-line')
     await eventually(() => ask(lb, 'GET /v1/logs', { node: 'shop' }), hasLine)
-    await eventually(() => ask(lb, 'GET /v1/facts', { node: 'shop' }), hasLine)
-    await eventually(() => ask(lb, 'GET /v1/view', {}), hasLine)
+    await eventually(() => ask(lb, 'GET /internal/facts', { node: 'shop' }), hasLine)
+    await eventually(() => ask(lb, 'GET /internal/view', {}), hasLine)
 
-    const facts = await eventually(() => ask(blog, 'GET /v1/facts', { node: 'shop' }), Boolean)
+    const facts = await eventually(() => ask(blog, 'GET /internal/facts', { node: 'shop' }), Boolean)
     expect(facts).toContain('crashes')
     expect(hasLine(facts)).toBe(false)
-    expect(hasLine(await ask(blog, 'GET /v1/view', { node: 'lb' }))).toBe(false)
-    expect(hasLine(await ask(blog, 'GET /v1/facts', { node: 'lb', what: 'web' }))).toBe(false)
+    expect(hasLine(await ask(blog, 'GET /internal/view', { node: 'lb' }))).toBe(false)
+    expect(hasLine(await ask(blog, 'GET /internal/facts', { node: 'lb', what: 'web' }))).toBe(false)
     for (const endpoint of [
       'GET /v1/logs',
       'GET /v1/status',
       'POST /v1/restart',
-      'POST /v1/pre-deploy',
+      'POST /internal/pre-deploy',
     ])
       await expect(
         ask(blog, endpoint, { node: 'shop', service: 'web', deploy: 1 }),

@@ -4,16 +4,17 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { expect, test } from 'vitest'
+import type * as z from 'zod'
 import { AddressTier } from '../../lab/harness/address-tier.ts'
 import { get } from '../../lab/harness/get.ts'
 import { open, send } from '../../lab/harness/keys.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import * as answers from '../../src/cluster/api/answers/index.ts'
-import { apiRequest, type ApiEndpoint, toRawRequest } from '../../src/cluster/api/index.ts'
-import { ROUTES } from '../../src/cluster/api/routes.ts'
-import { askPeer } from '../../src/cluster/api/server.ts'
+import { apiRequest, type ApiEndpoint, type Login, toRawRequest } from '../../src/cluster/api/index.ts'
+import { loadAnswerSchema } from '../../src/cluster/api/server.ts'
 import { pathsOf } from '../../src/replicas/applications/schema.ts'
+import { ALL_ROUTES } from '../../src/agent/routes.ts'
+import { askPeer } from '../support/ask-peer.ts'
 
 const BALANCER_KEY = randomBytes(32)
 const cluster = { encrypt: randomBytes(32).toString('base64') }
@@ -21,11 +22,14 @@ const service = 'web'
 const server = 'web-2'
 const user = 'anna'
 
+const schemas = new Map<string, z.ZodType>()
+for (const [endpoint, route] of Object.entries(ALL_ROUTES))
+  schemas.set(endpoint, await loadAnswerSchema(route))
 const checked = new Set<string>()
 
 /** Parsing drops the fields that the schema does not know. So the answer must stay the same. */
 function check<T>(endpoint: ApiEndpoint, answer: T): T {
-  const { data, error } = answers[ROUTES[endpoint].answer].safeParse(answer)
+  const { data, error } = (schemas.get(endpoint) ?? expect.unreachable()).safeParse(answer)
   expect.soft(error?.issues, endpoint).toBeUndefined()
   if (error === undefined) expect.soft(data, endpoint).toEqual(answer)
   checked.add(endpoint)
@@ -74,16 +78,16 @@ async function standUp(tier: Tier) {
 }
 
 async function restart(web: string, lb: string): Promise<void> {
-  await ask(web, 'GET /v1/refused-members', { pool: 'web' })
+  await ask(web, 'GET /internal/refused-members', { pool: 'web' })
   await ask(web, 'POST /v1/restart', { service })
   await eventually(
     () => ask(web, 'GET /v1/rollout', { service }),
     ({ state }) => state === 'done',
   )
-  await ask(lb, 'POST /v1/deploy-progress', { id: 'other', service: 'api', done: 0, total: 1 })
+  await ask(lb, 'POST /internal/deploy-progress', { id: 'other', service: 'api', done: 0, total: 1 })
   await ask(lb, 'GET /v1/report')
   await ask(lb, 'DELETE /v1/deploy', { service: 'api' })
-  await ask(web, 'GET /v1/facts', { probe: true })
+  await ask(web, 'GET /internal/facts', { probe: true })
 }
 
 async function configure(lb: string): Promise<void> {
@@ -97,16 +101,16 @@ async function drain(lb: string): Promise<void> {
   await expect(ask(lb, 'POST /v1/drain', { server })).rejects.toThrow(/must keep|no other place/)
   await ask(lb, 'POST /v1/drain', { server, force: true, reason: 'new disk', wait: 1_000 })
   await ask(lb, 'GET /v1/drains')
-  await ask(lb, 'GET /v1/own-drain', { server })
-  await ask(lb, 'POST /v1/own-drain', { server, by: 'anna@lb' })
-  await ask(lb, 'POST /v1/state', { body: { digest: '', entries: [] } })
+  await ask(lb, 'GET /internal/own-drain', { server })
+  await ask(lb, 'POST /internal/own-drain', { server, by: 'anna@lb' })
+  await ask(lb, 'POST /internal/state', { body: { digest: '', entries: [] } })
   await ask(lb, 'GET /v1/report')
   await ask(lb, 'GET /v1/why', { what: server })
   await ask(lb, 'GET /v1/summary')
-  await ask(lb, 'GET /v1/view', {})
-  await ask(lb, 'GET /v1/facts', { what: server, probe: true })
+  await ask(lb, 'GET /internal/view', {})
+  await ask(lb, 'GET /internal/facts', { what: server, probe: true })
   await ask(lb, 'DELETE /v1/drain', { server })
-  await ask(lb, 'POST /v1/leave-check', { force: true, reason: 'new disk' })
+  await ask(lb, 'POST /internal/leave-check', { force: true, reason: 'new disk' })
 }
 
 async function scale(lb: string): Promise<void> {
@@ -118,7 +122,7 @@ async function scale(lb: string): Promise<void> {
 async function useKeys(lb: string, ip: string): Promise<void> {
   const { secret } = await ask(lb, 'POST /v1/keys', { role: 'viewer', user })
   const login = await send(`http://${ip}:7374/v1/login`, { method: 'POST', key: secret })
-  const { key } = check('POST /v1/login', JSON.parse(login.body) as answers.Login)
+  const { key } = check('POST /v1/login', JSON.parse(login.body) as Login)
   for (const event of await eventsOf(`http://${ip}:7374/v1/stream`, key)) check('GET /v1/stream', event)
   expect(check('GET /metrics', (await send(`http://${ip}:7374/metrics`, { key })).body)).toContain(
     '# HELP',
@@ -133,12 +137,12 @@ async function useKeys(lb: string, ip: string): Promise<void> {
     'lb',
     { ip, port: 7947 },
     { keys: [BALANCER_KEY] },
-    toRawRequest('GET /v1/certificates'),
+    toRawRequest('GET /internal/certificates'),
   )
-  check('GET /v1/certificates', shared.body)
-  const report = toRawRequest('GET /v1/address-report')
+  check('GET /internal/certificates', shared.body)
+  const report = toRawRequest('GET /internal/address-report')
   check(
-    'GET /v1/address-report',
+    'GET /internal/address-report',
     (await askPeer('lb', { ip, port: 7947 }, { keys: [BALANCER_KEY] }, report)).body,
   )
 }
@@ -151,12 +155,12 @@ async function read(socket: string): Promise<void> {
     'members',
     'why',
     'status',
-    'routes',
-    'own-scale',
     'logs',
     'history',
   ] as const)
     await ask(socket, `GET /v1/${name}`)
+  await ask(socket, 'GET /internal/routes')
+  await ask(socket, 'GET /internal/own-scale')
   await ask(socket, 'GET /v1/history', { at: Date.now() })
 }
 
@@ -174,27 +178,27 @@ async function shareAddress(): Promise<void> {
 /** Deploys a release with a migration. */
 async function deployApplication(lb: string): Promise<void> {
   const [application, release] = ['shop', '0123456789ab']
-  const { stateDir, node } = await ask(lb, 'GET /v1/application', { application })
+  const { stateDir, node } = await ask(lb, 'GET /internal/application', { application })
   const paths = pathsOf(stateDir, application)
   const services = { shop_jobs: { command: 'sleep 1000', pre_deploy: 'echo migrated' } }
   mkdirSync(paths.releases, { recursive: true })
   writeFileSync(paths.release(release), JSON.stringify({ databases: [], settings: { services } }))
-  await ask(lb, 'POST /v1/offer', { application, release, number: 1 })
-  await ask(lb, 'POST /v1/trial', { application, release, number: 1, job: node, stage: 'open' })
-  const { id } = await ask(lb, 'POST /v1/pre-deploy', { service: 'shop_jobs', deploy: 1 })
+  await ask(lb, 'POST /internal/offer', { application, release, number: 1 })
+  await ask(lb, 'POST /internal/trial', { application, release, number: 1, job: node, stage: 'open' })
+  const { id } = await ask(lb, 'POST /internal/pre-deploy', { service: 'shop_jobs', deploy: 1 })
   await eventually(
-    () => ask(lb, 'GET /v1/pre-deploy', { id }),
+    () => ask(lb, 'GET /internal/pre-deploy', { id }),
     ({ state }) => state === 'done',
   )
-  await ask(lb, 'DELETE /v1/pre-deploy', { id })
+  await ask(lb, 'DELETE /internal/pre-deploy', { id })
   const body = { id: 'shop', application, number: 1, hosts: [node], skipsPreDeploy: false }
-  await ask(lb, 'POST /v1/application-deploy', { body })
+  await ask(lb, 'POST /internal/application-deploy', { body })
   await eventually(
-    () => ask(lb, 'GET /v1/deploy', { service: application, after: 0 }),
+    () => ask(lb, 'GET /internal/deploy', { service: application, after: 0 }),
     ({ end }) => end === 'done',
   )
-  await ask(lb, 'POST /v1/deploy-interrupt', { id: 'shop' })
-  await ask(lb, 'GET /v1/pool-errors', { pool: 'web' })
+  await ask(lb, 'POST /internal/deploy-interrupt', { id: 'shop' })
+  await ask(lb, 'GET /internal/pool-errors', { pool: 'web' })
 }
 
 test('real agents answer each request with the fields of its schema, and with no others', async () => {
@@ -204,7 +208,7 @@ test('real agents answer each request with the fields of its schema, and with no
   // The changes come first, so that the later answers have something to tell.
   await restart(web, lb)
   await deployApplication(lb)
-  await ask(web, 'GET /v1/service-context', { service })
+  await ask(web, 'GET /internal/service-context', { service })
   await configure(lb)
   await scale(lb)
   await drain(lb)
@@ -214,17 +218,17 @@ test('real agents answer each request with the fields of its schema, and with no
   await ask(lb, 'GET /v1/traffic')
   await ask(lb, 'GET /v1/metric-history', { range: '10m', each: true })
   await ask(lb, 'GET /v1/failures', { range: '10m' })
-  await ask(lb, 'GET /v1/own-metrics', { range: '10m' })
-  await ask(lb, 'GET /v1/own-traffic', { servers: true })
-  await ask(lb, 'GET /v1/in-traffic', { pool: 'web' })
-  await ask(lb, 'GET /v1/outlier', { pool: 'web', host: server, port: 3000 })
-  await ask(lb, 'POST /v1/counts', { body: { balancer: 'other', pools: [] } })
-  await ask(web, 'GET /v1/usage', { service: 'jobs' })
+  await ask(lb, 'GET /internal/own-metrics', { range: '10m' })
+  await ask(lb, 'GET /internal/own-traffic', { servers: true })
+  await ask(lb, 'GET /internal/in-traffic', { pool: 'web' })
+  await ask(lb, 'GET /internal/outlier', { pool: 'web', host: server, port: 3000 })
+  await ask(lb, 'POST /internal/counts', { body: { balancer: 'other', pools: [] } })
+  await ask(web, 'GET /internal/usage', { service: 'jobs' })
   await ask(lb, 'GET /v1/hosts')
   await eventually(
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),
   )
   await ask(lb, 'POST /v1/handover')
-  expect(Object.keys(ROUTES).filter(endpoint => !checked.has(endpoint))).toEqual([])
+  expect(Object.keys(ALL_ROUTES).filter(endpoint => !checked.has(endpoint))).toEqual([])
 })

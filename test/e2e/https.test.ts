@@ -20,7 +20,7 @@ import {
   verdictOn,
 } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
-import { askPeer } from '../../src/cluster/api/server.ts'
+import { askPeer } from '../support/ask-peer.ts'
 
 const NAME = 'shop.example.test'
 const KEY = Buffer.alloc(32, 7).toString('base64')
@@ -303,7 +303,7 @@ test('only an agent with the balancer key gets a private key, and the history na
       'lb-1',
       { ip: tier.ip(1), port: 7947 },
       { keys: [key] },
-      { method: 'GET', path: '/v1/certificates' },
+      { method: 'GET', path: '/internal/certificates' },
     )
   expect(await askWith(Buffer.from(KEY, 'base64'))).toMatchObject({ status: 403 })
   for (const _ of [1, 2])
@@ -313,13 +313,13 @@ test('only an agent with the balancer key gets a private key, and the history na
     .filter(line => line.includes('read cert'))
   expect(reads).toEqual([expect.stringMatching(/balancer at \d+\.\d+/)])
   await expect(askWith(Buffer.alloc(32, 8))).rejects.toThrow('another ring key')
-  await expect(tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/v1/certificates`)).rejects.toThrow(
-    'exit code 35',
-  )
+  await expect(
+    tier.exec('curl', '-sSk', `https://${tier.ip(1)}:7947/internal/certificates`),
+  ).rejects.toThrow('exit code 35')
   const api = `http://${tier.ip(1)}:7374`
   const key = await keyFor(balancer, api)
-  for (const path of ['certificates', 'certificates?a', 'plan'])
-    expect((await send(`${api}/v1/${path}`, { key })).status).toBe(403)
+  for (const path of ['internal/certificates', 'internal/certificates?a', 'v1/plan'])
+    expect((await send(`${api}/${path}`, { key })).status).toBe(403)
   const keyLine =
     /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''
   for (const path of ['status', 'why', 'history', 'events?since=0', 'members'])

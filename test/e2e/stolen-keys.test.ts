@@ -11,8 +11,8 @@ import { eventually, until } from '../../lab/harness/wait.ts'
 import { accountOf } from '../../src/balancer/acme/account.ts'
 import { orderCertificate } from '../../src/balancer/acme/drivers/order.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
-import { askPeer } from '../../src/cluster/api/server.ts'
 import { systemClock } from '../../src/base/tools/index.ts'
+import { askPeer } from '../support/ask-peer.ts'
 
 const NAME = 'shop.example.test'
 const keyOf = (byte: number) => Buffer.alloc(32, byte).toString('base64')
@@ -177,7 +177,7 @@ test('after the guide for a theft, the thief of both keys gets no request, no ke
     key => key !== stolen,
   )
   for (const key of [RING, rotated, BALANCER])
-    await expect(askWith(key, tier.ip(1), '/v1/certificates')).rejects.toThrow('another ring key')
+    await expect(askWith(key, tier.ip(1), '/internal/certificates')).rejects.toThrow('another ring key')
   await expect(tier.ask(thief, 'join', tier.gossip(1))).rejects.toThrow('exit code 1')
   await expect(orderWith(BALANCER, authority)).rejects.toMatchObject({
     problem: { code: 'acme-challenge' },

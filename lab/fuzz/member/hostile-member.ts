@@ -1,6 +1,7 @@
 /** A member that has the ring key, and lies in every way that the wire allows. */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
+import { ALL_ROUTES } from '../../../src/agent/routes.ts'
 import {
   type Address,
   ipToBytes,
@@ -11,13 +12,7 @@ import {
   systemClock,
 } from '../../../src/base/tools/index.ts'
 import { type ApiEndpoint, toRawRequest } from '../../../src/cluster/api/index.ts'
-import {
-  type ApiRoute,
-  loadAnswerSchemas,
-  PeerClient,
-  ROUTES,
-  startPeerApi,
-} from '../../../src/cluster/api/server.ts'
+import { loadAnswerSchema, PeerClient, startPeerApi } from '../../../src/cluster/api/server.ts'
 import { exchange } from '../../../src/gossip/memberlist/drivers/exchange.ts'
 import {
   decodeMessage,
@@ -48,7 +43,7 @@ const PAUSES_MS: Readonly<Record<Attack, number>> = { messages: 10, lists: 2_000
 const VERSIONS = [1, 5, 2, 2, 5, 5] as const
 const QUERIES = ['_serf_ping', '_serf_conflict', '_serf_install-key', '_serf_list-keys', 'other']
 const OWN_QUERIES = ['address-claim', 'service-use', 'traefik-use', 'pool', 'leave', 'local-replicas']
-const PEER_ROUTES = Object.entries<ApiRoute>(ROUTES).filter(([, { rights }]) => rights.includes('ring'))
+const PEER_ROUTES = Object.entries(ALL_ROUTES).filter(([, { rights }]) => rights.includes('ring'))
 
 export class HostileMember implements AsyncDisposable {
   /** What this member has sent so far. */
@@ -74,7 +69,7 @@ export class HostileMember implements AsyncDisposable {
 
   /** Repeats an attack until this member is disposed. */
   async attack(attack: Attack): Promise<void> {
-    const client = this.#scope.use(new PeerClient(this.#keyring, systemClock))
+    const client = this.#scope.use(new PeerClient(this.#keyring, ALL_ROUTES, systemClock))
     const acts = {
       messages: async () => this.send(this.#victim(), this.#message()),
       lists: () => this.#pushList(),
@@ -117,9 +112,8 @@ export class HostileMember implements AsyncDisposable {
 
   async #answerRequests(): Promise<void> {
     const { address, random } = this.#config
-    const schemas = await loadAnswerSchemas()
-    const handlers = PEER_ROUTES.map(([endpoint, { answer, answerBytesMax = 16_384 }]) => {
-      const make = extremesOf(schemas[answer], answerBytesMax)
+    const handlers = PEER_ROUTES.map(async ([endpoint, route]) => {
+      const make = extremesOf(await loadAnswerSchema(route), route.answerBytesMax ?? 16_384)
       const handle = () => {
         this.counts.answers++
         return make(random)
@@ -129,9 +123,9 @@ export class HostileMember implements AsyncDisposable {
     const backend = {
       node: 'thief',
       ask: () => Promise.reject(new Error('no')),
-      handlers: Object.fromEntries(handlers),
+      handlers: Object.fromEntries(await Promise.all(handlers)),
     }
-    const deps = { log: silentLog, backend: () => backend }
+    const deps = { log: silentLog, routes: ALL_ROUTES, backend: () => backend }
     this.#scope.use(
       await startPeerApi({ ...address, port: address.port + 1 }, this.#keyring, deps, () => true),
     )

@@ -140,7 +140,11 @@ export class Host {
       step(
         `${this.name} asks ${node}: ${endpoint} ${JSON.stringify(body, ['stage', 'service', 'number'])}`,
       )
-      if (endpoint === 'GET /v1/pre-deploy' && !agent.application.isOnTrial && !struck.has('frozen'))
+      if (
+        endpoint === 'GET /internal/pre-deploy' &&
+        !agent.application.isOnTrial &&
+        !struck.has('frozen')
+      )
         problems.add('a trial expires while its job waits for the migration')
       const to = hosts.find(({ name }) => name === node) as Host
       return this.#ask(to, agent.clock, options, () => to.#answer(endpoint, body, job))
@@ -199,7 +203,7 @@ export class Host {
     const nowMs = ring.clock.nowMs()
     const { migration } = this
     switch (endpoint) {
-      case 'POST /v1/trial': {
+      case 'POST /internal/trial': {
         const application = this.agent?.application
         await application?.follow(request)
         if (request.stage === 'closed') this.offered.delete(keyOf(request))
@@ -215,7 +219,7 @@ export class Host {
         const state = nowMs < readyAtMs ? 'running' : fails ? 'failed' : 'done'
         return { service: request.service, state, sentence: state, why: { code: state }, output: [] }
       }
-      case 'GET /v1/pool-errors': {
+      case 'GET /internal/pool-errors': {
         const servers = hosts.flatMap(({ name: node, services: { web } }) => {
           if (web === undefined || nowMs < web.readyAtMs || web.release[0] === FLAWS.noStart) return []
           const requests = (web.requests += 20)
@@ -224,7 +228,7 @@ export class Host {
         })
         return { servers, recent: { requests: 100, errors: 0 } }
       }
-      case 'POST /v1/pre-deploy': {
+      case 'POST /internal/pre-deploy': {
         if (nowMs < (migration?.endMs ?? 0)) throw new RefusedError('a migration still runs')
         if (!this.saved.offers.some(({ number }) => number === job.deploy.number))
           throw new RefusedError('it is not offered here')
@@ -239,7 +243,7 @@ export class Host {
       }
       default: {
         if (migration?.epoch !== this.node.epoch) throw new RefusedError('the agent has restarted')
-        if (endpoint === 'DELETE /v1/pre-deploy')
+        if (endpoint === 'DELETE /internal/pre-deploy')
           migration.endMs = Math.min(migration.endMs, nowMs + 500)
         return { state: nowMs < migration.endMs ? 'running' : 'done', lines: [], count: 0 }
       }

@@ -43,7 +43,7 @@ export async function startCertificates(
   const { state_dir, cluster, acme } = config
   const wantsToJoin = cluster.join.length > 0 || cluster.discover !== undefined
   const { serf, eventLog, peers, clock } = deps
-  const canShare = peers.canAsk('GET /v1/certificates')
+  const canShare = peers.canAsk('GET /internal/certificates')
   const stopped = new AbortController()
   scope.defer(() => stopped.abort())
   const certificates = new Certificates(acme, {
@@ -57,7 +57,7 @@ export async function startCertificates(
       if (!canShare) return { asked: [], isJoining: false }
       const names = otherBalancers(serf)
       const options = { timeoutMs: ANSWER_MS_MAX, signal: stopped.signal }
-      const { answers } = await peers.askEach(names, 'GET /v1/certificates', {}, options)
+      const { answers } = await peers.askEach(names, 'GET /internal/certificates', {}, options)
       const ipOf = (name: string) => serf.members().find(member => member.name === name)?.ip ?? '?'
       const asked = names.map(name => ({ name, ip: ipOf(name), answer: answers.get(name) }))
       return { asked, isJoining: wantsToJoin && isAlone(serf) }

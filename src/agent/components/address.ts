@@ -73,7 +73,12 @@ export async function shareAddresses(
         balancers: () => balancerStatesOf(serf),
         isJoining,
         ask: (other, since, signal) =>
-          peers.ask(other, 'GET /v1/address-report', { since }, { signal, timeoutMs: REPORT_MS_MAX }),
+          peers.ask(
+            other,
+            'GET /internal/address-report',
+            { since },
+            { signal, timeoutMs: REPORT_MS_MAX },
+          ),
         gossip: ({ to, ips }) => void peers.askNodes(CLAIM_CALL, to, { balancer: node.node, ips }),
       },
       settings: () => balancing.settings(),
@@ -96,7 +101,7 @@ export async function shareAddresses(
   )
   logChanges(sharing, node)
   components.add({
-    api: { 'GET /v1/address-report': ({ since }) => sharing.report(since) },
+    api: { 'GET /internal/address-report': ({ since }) => sharing.report(since) },
     prepareToLeave: graceOver => sharing.moveAway(graceOver),
     async finishWork(signal) {
       const connections = await sharing.drain(signal)

@@ -1,6 +1,8 @@
 import { formatAddress } from '../../base/tools/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
-import { NotFoundError, type PoolErrors, type ServiceContext } from '../../cluster/api/index.ts'
+import { NotFoundError } from '../../cluster/api/index.ts'
+import type { PoolErrors } from '../../replicas/deploy/answers.ts'
+import type { ServiceContext } from '../../replicas/applications/answers.ts'
 import { variablesOf, wordsOf } from '../../host/supervisor/index.ts'
 import { Applications } from '../../replicas/applications/index.ts'
 import type { Configuring } from '../apply/configuring.ts'
@@ -32,7 +34,7 @@ export function followReleases(
   const base64 = (key: Uint8Array | undefined) => key && Buffer.from(key).toString('base64')
   components.add({
     api: {
-      'GET /v1/application': ({ application }) => ({
+      'GET /internal/application': ({ application }) => ({
         application: applications.reportOf(application),
         node: node.node,
         ip: serf.local().ip,
@@ -43,15 +45,15 @@ export function followReleases(
         ringKey: base64(keyring?.primary),
         balancerKey: base64(config.cluster.balancer_key),
       }),
-      'POST /v1/offer': async ({ application, number, user = 'operator', ...deploy }) => {
+      'POST /internal/offer': async ({ application, number, user = 'operator', ...deploy }) => {
         await configuring.checkLayer(application, applications.layerAfter(application, deploy))
         const databases = applications.touchedDatabases(application, deploy.release)
         if (number !== undefined) await applications.offer(application, { ...deploy, number, user })
         return { databases }
       },
-      'POST /v1/trial': request => applications.trial(request),
-      'GET /v1/service-context': ({ service }) => contextOf(node, service),
-      ...(balancing && { 'GET /v1/pool-errors': ({ pool }) => errorsOf(node, balancing, pool) }),
+      'POST /internal/trial': request => applications.trial(request),
+      'GET /internal/service-context': ({ service }) => contextOf(node, service),
+      ...(balancing && { 'GET /internal/pool-errors': ({ pool }) => errorsOf(node, balancing, pool) }),
     },
     alerts: () => applications.alerts(),
     prepareToLeave: () => ending.abort(),

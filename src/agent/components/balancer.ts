@@ -41,7 +41,7 @@ export async function startBalancer(
   const reportDeps = {
     clock,
     serf,
-    canShare: node.peers.canAsk('GET /v1/certificates'),
+    canShare: node.peers.canAsk('GET /internal/certificates'),
     stateDir: config.state_dir,
     certificates,
     balancing,
@@ -49,7 +49,7 @@ export async function startBalancer(
   components.add({
     api: {
       ...dashboard.handlers(serf, balancing),
-      'GET /v1/certificates': (_request, { ip = '?' }) => certificates?.shareWith(ip) ?? {},
+      'GET /internal/certificates': (_request, { ip = '?' }) => certificates?.shareWith(ip) ?? {},
     },
     alerts: () => [...(balancing?.alerts() ?? []), ...certificateAlerts(reportDeps)],
     prepareToLeave: () => balancing?.drains.stopEnforcingBudget(),

@@ -60,7 +60,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   components.add({
     api: {
       'GET /v1/summary': async () => ({ summary: await (reporter?.summary() ?? askForSummary(node)) }),
-      'GET /v1/facts': answerFacts(sources),
+      'GET /internal/facts': answerFacts(sources),
       'GET /v1/status': () => statusOf({ ...node, ...parts, sources }),
       'GET /v1/history': request => historyOf(eventLog, request, reporter?.past),
       'GET /v1/scale': async ({ service }) => {
@@ -144,13 +144,13 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
   components.add({
     api: {
       'GET /v1/report': ({ at }) => reporter.moment(at),
-      'GET /v1/view': ({ changed }, sender) => reporter.view(changed, sender),
+      'GET /internal/view': ({ changed }, sender) => reporter.view(changed, sender),
       'GET /v1/traffic': () => reporter.traffic(),
       'GET /v1/metric-history': query => traffic.history(query),
       'GET /v1/failures': query => traffic.failures(query),
       'GET /v1/hosts': () => hosts.list(reporter.report().pools),
-      'GET /v1/own-metrics': query => traffic.ownMetrics(query),
-      'GET /v1/own-traffic': query => traffic.ownTraffic(query),
+      'GET /internal/own-metrics': query => traffic.ownMetrics(query),
+      'GET /internal/own-traffic': query => traffic.ownTraffic(query),
       'GET /v1/stream': () => listener => reporter.watch(listener),
       'GET /metrics': () =>
         metricsText(reporter.report(), pool => balancing.metrics.totalsOf(pool), reporter.alerts()),

@@ -21,6 +21,7 @@ import { discardLearnedFiles } from './new-key.ts'
 import { shareState } from './state.ts'
 import { announceFirstDeploys } from '../../replicas/applications/index.ts'
 import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
+import { ALL_ROUTES } from '../routes.ts'
 
 /** A node that has just begun to gossip. */
 export interface NewNode extends NodeContext {
@@ -72,7 +73,8 @@ export async function startGossip(
   const earlyEvents = collectEarlyEvents(serf)
   await keyHistory.follow(() => keyring?.keys ?? [], host, scope)
   const backend = () => components.backend()
-  const peers = await startPeers(config, { ...host, serf, ring: keyring, backend }, scope)
+  const peerDeps = { ...host, serf, ring: keyring, routes: ALL_ROUTES, backend }
+  const peers = await startPeers(config, peerDeps, scope)
   components.add({
     api: { 'GET /v1/members': () => ({ members: serf.members().map(memberReport) }) },
     alerts: () => [...keyAlerts(config), ...peers.alerts()],

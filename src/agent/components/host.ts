@@ -10,6 +10,7 @@ import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log
 import { startServices } from '../services/services.ts'
 import type { HostContext } from './context.ts'
 import type { Shipping } from './shipping.ts'
+import { ALL_ROUTES } from '../routes.ts'
 
 /**
  * Logs the configuration's warnings, and checks that the tags fit. Then claims the agent's directories,
@@ -48,7 +49,7 @@ export async function listenForApiAndDashboard(
   const { config, clock, log, scope, components } = host
   const deps = { clock, eventLog, log: componentLog(log, 'api'), backend: () => components.backend() }
   components.add({ api: { 'GET /v1/version': () => ({ version: VERSION }) } })
-  scope.use(await startApi({ socketPath: config.api.socket }, deps))
+  scope.use(await startApi({ socketPath: config.api.socket }, { ...deps, routes: ALL_ROUTES }))
   return await Dashboard.start(config, deps, scope)
 }
 

@@ -49,7 +49,7 @@ export async function createDockerProvider(
 export function announceContainers(node: NewNode, containers: ContainerWatcher | undefined): void {
   const { tags, serf, keyring, scope, components } = node
   components.add({
-    api: { 'GET /v1/routes': () => containers?.forOtherHosts() ?? {} },
+    api: { 'GET /internal/routes': () => containers?.forOtherHosts() ?? {} },
     alerts: () => [
       ...(containers?.alerts() ?? []),
       ...routeAlerts(containers, serf, keyring !== undefined),

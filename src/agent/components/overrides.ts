@@ -33,7 +33,7 @@ export function showReplicas(node: NewNode, { overrides, scaling, scheduler }: R
   components.add({
     api: {
       ...scaleCommands({ ...node, overview, overrides }),
-      'GET /v1/own-scale': (_request, { isRestricted }) =>
+      'GET /internal/own-scale': (_request, { isRestricted }) =>
         isRestricted === true ? { ...overview.own(), problems: [] } : overview.own(),
     },
   })

@@ -22,7 +22,7 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
   const { scope, components } = node
   const { balancing, configuring, overrides, deploys } = parts
   const usage = new HostUsage({ ...node, specs: () => configuring.inForce.services, findProcesses })
-  components.add({ api: { 'GET /v1/usage': request => usage.answer(request) } })
+  components.add({ api: { 'GET /internal/usage': request => usage.answer(request) } })
   if (balancing === undefined) return undefined
   const { balancer, metrics } = balancing
   const deps = {
@@ -39,7 +39,7 @@ export function scaleWithTraffic(node: NewNode, parts: ScalingParts): Scaling | 
   const scaling = Scaling.start(deps, scope)
   components.add({
     api: {
-      'POST /v1/counts': ({ body }) => {
+      'POST /internal/counts': ({ body }) => {
         scaling.hearCounts(body.balancer, body.pools)
         return { counts: 'noted' }
       },

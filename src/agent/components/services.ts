@@ -50,7 +50,7 @@ export function manageServices(
         return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
       },
       'GET /v1/rollout': ({ service }) => services.rollout(service),
-      'GET /v1/refused-members': ({ pool }) => ({ members: node.allowed.refusedBy(pool) }),
+      'GET /internal/refused-members': ({ pool }) => ({ members: node.allowed.refusedBy(pool) }),
       'GET /v1/host': () => meter.report(),
       'GET /v1/logs': request => logsOf({ ...node, balancer: balancing?.balancer }, request),
     },

@@ -37,7 +37,6 @@ const sharedHostSchema = z.object({
 /** The certificate and the last order attempt that one balancer has for one host name. */
 export type SharedHost = z.output<typeof sharedHostSchema>
 
-/** The answer to `GET /v1/certificates`. */
 export const sharedStateSchema = z.object({
   /**
    * The name of the balancer that answers. The receiver checks it, because a member without the balancer
@@ -53,3 +52,6 @@ export const sharedStateSchema = z.object({
   hosts: z.array(sharedHostSchema).max(1_000),
 })
 export type AcmeState = z.output<typeof sharedStateSchema>
+
+/** The response to `GET /internal/certificates`. It is empty if the balancer has no certificates to share. */
+export const SharedCertificates = sharedStateSchema.partial()

@@ -1,4 +1,5 @@
-import { type Handlers, NotFoundError, type OwnDrain, type RequestOf } from '../../cluster/api/index.ts'
+import { type Handlers, NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
+import type { OwnDrain } from './answers.ts'
 import {
   type Address,
   type Clock,
@@ -108,8 +109,8 @@ export class BalancerDrains {
   /** Returns the API handlers that `OperatorDrains` calls. The calls can come from any node. */
   handlers(): Partial<Handlers> {
     return {
-      'GET /v1/own-drain': target => this.#answerOperator(target),
-      'POST /v1/own-drain': request => this.#admit(request),
+      'GET /internal/own-drain': target => this.#answerOperator(target),
+      'POST /internal/own-drain': request => this.#admit(request),
     }
   }
 
@@ -193,7 +194,7 @@ export class BalancerDrains {
    * Checks `min_servers` and stores the drain, in one step. So if two drains arrive at the same time,
    * the check of the second drain already includes the first.
    */
-  async #admit(request: RequestOf<'POST /v1/own-drain'>): Promise<OwnDrain> {
+  async #admit(request: RequestOf<'POST /internal/own-drain'>): Promise<OwnDrain> {
     const { server, pool, by, reason, wait: waitMs, force: forced = false } = request
     if (!isServerName(server) || (pool !== undefined && !isPoolName(pool)))
       throw new NotFoundError('no server or pool can have this name; nothing is drained')

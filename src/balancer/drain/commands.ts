@@ -36,7 +36,7 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
       runAndRecord(deps, shell`drain --undo ${request.server}`, request, () => drains.undo(request)),
     'GET /v1/drains': ({ server, pool }) =>
       drains.list(server === undefined ? undefined : { server, pool }),
-    'POST /v1/leave-check': request =>
+    'POST /internal/leave-check': request =>
       runAndRecord(deps, `leave of ${node}`, request, async () => {
         if (request.force)
           log.warn({}, 'an operator forces this node to leave, even if pools have too few servers')

@@ -52,7 +52,10 @@ export class DrainExpiry {
     const others = serf.members().filter(({ name, status }) => name !== self && status !== 'left')
     if (others.length === 0) return this.#drains.writerOf({ server, pool }) === self
     const balancers = others.filter(({ tags }) => isBalancer(tags)).map(({ name }) => name)
-    const { answers, failures } = await peers.askEach(balancers, 'GET /v1/own-drain', { server, pool })
+    const { answers, failures } = await peers.askEach(balancers, 'GET /internal/own-drain', {
+      server,
+      pool,
+    })
     return failures.size === 0 && [...answers.values()].every(({ servers }) => servers === 0)
   }
 }

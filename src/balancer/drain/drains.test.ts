@@ -7,7 +7,7 @@ import { until } from '../../../lab/harness/wait.ts'
 import type { BalancerStatus, RemainingRequests } from '../haproxy/index.ts'
 import type { WantedServer } from '../pool/index.ts'
 import { type ApiBackend, toRawRequest } from '../../cluster/api/index.ts'
-import { checkAnswer, respondToSelf, ROUTES } from '../../cluster/api/server.ts'
+import { checkAnswer, respondToSelf } from '../../cluster/api/server.ts'
 import {
   type Clock,
   Scope,
@@ -33,6 +33,7 @@ import { collectReplies, type Peers, peerQueries } from '../../cluster/peers/ind
 import { SavedState, SharedState } from '../../cluster/state/index.ts'
 import { SERVICE_CALL } from './queries.ts'
 import type { BalancerForDrains } from './pool-answers.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
 
 let folder = ''
 let scope: Scope
@@ -65,18 +66,18 @@ class FakeRing {
   /** Starts the part of an agent that drains need. */
   async node(self: string, clock: Clock = systemClock, fileName = `${self}-${this.#nodes++}`) {
     const serf = this.#engine(self)
-    const ask = async (node: string, endpoint: 'POST /v1/state', request: never) => {
+    const ask = async (node: string, endpoint: 'POST /internal/state', request: never) => {
       if (this.frozen.has(node)) throw new Error('no answer')
       const backend = { node, handlers: this.handlers.get(node) ?? {} } as ApiBackend
       const raw = toRawRequest(endpoint, request)
-      const body = await respondToSelf(ROUTES[endpoint], raw, backend, silentLog)
-      return await checkAnswer(ROUTES[endpoint], { status: 200, body }, node)
+      const body = await respondToSelf(ALL_ROUTES[endpoint], raw, backend, silentLog)
+      return await checkAnswer(ALL_ROUTES[endpoint], { status: 200, body }, node)
     }
     const peers = {
       ...peerQueries({ serf, log: silentLog }),
       canAsk: () => this.hasKey,
       ask,
-      askEach: (nodes: string[], endpoint: 'POST /v1/state', request: never) =>
+      askEach: (nodes: string[], endpoint: 'POST /internal/state', request: never) =>
         collectReplies(nodes, node => ask(node, endpoint, request)),
     } as unknown as Peers
     const deps = { clock, random: systemRandom, log: silentLog, serf, peers }
@@ -192,7 +193,7 @@ async function hold(
   const held = new BalancerDrains(balancer, node)
   fakeRing.handlers.set(name, {
     ...held.handlers(),
-    'POST /v1/state': request => node.state.answer(request),
+    'POST /internal/state': request => node.state.answer(request),
   })
   const stop = held.start()
   const drained = () => {
@@ -206,7 +207,7 @@ async function hold(
 /** Sends a drain as any member can, without the checks of the command. */
 async function forgeDrain(fakeRing: FakeRing, balancer: string, server: string) {
   const { peers } = await fakeRing.node('x')
-  return await peers.ask(balancer, 'POST /v1/own-drain', { server, by: 'x' })
+  return await peers.ask(balancer, 'POST /internal/own-drain', { server, by: 'x' })
 }
 
 async function operator(fakeRing: FakeRing, at = 'op-9', clock: Clock = systemClock) {

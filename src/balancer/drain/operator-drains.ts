@@ -2,12 +2,12 @@ import {
   type DrainList,
   type DrainReport,
   NotFoundError,
-  type OwnDrain,
   PeerUnreachableError,
   RefusedError,
   type RequestOf,
   type UndoneDrains,
 } from '../../cluster/api/index.ts'
+import type { OwnDrain } from './answers.ts'
 import { type Clock, formatCount, JobQueue, quote, shell } from '../../base/tools/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
@@ -133,7 +133,7 @@ export class OperatorDrains {
     const wanted = target && this.#resolve(target)
     const answered = await this.#syncWithBalancers()
     // Without a ring key, the other balancers can have no drain to tell of.
-    const expected = this.#deps.peers.canAsk('POST /v1/state') ? balancersIn(this.#deps.serf) : []
+    const expected = this.#deps.peers.canAsk('POST /internal/state') ? balancersIn(this.#deps.serf) : []
     const silent = expected.filter(name => !answered.includes(name))
     const matching = this.#drainsOf(wanted)
     const queue = new JobQueue(LISTED_AT_ONCE_MAX)
@@ -200,7 +200,12 @@ export class OperatorDrains {
   async #ask(balancers: readonly string[], { server, pool }: DrainTarget): Promise<Answers> {
     const { peers } = this.#deps
     const options = { timeoutMs: ANSWER_MS }
-    const { answers } = await peers.askEach(balancers, 'GET /v1/own-drain', { server, pool }, options)
+    const { answers } = await peers.askEach(
+      balancers,
+      'GET /internal/own-drain',
+      { server, pool },
+      options,
+    )
     return new Map([...answers].sort(([a], [b]) => (a < b ? -1 : 1)))
   }
 
@@ -213,7 +218,7 @@ export class OperatorDrains {
     const { peers, state } = this.#deps
     const { force, reason, wait } = request
     const order = { ...target, by: this.#operatorOf(request), force, reason, wait }
-    const answer = await peers.ask(balancer, 'POST /v1/own-drain', order)
+    const answer = await peers.ask(balancer, 'POST /internal/own-drain', order)
     if (answer.drainedAtMs === undefined)
       refuseIfTooFewServers(new Map([[balancer, answer]]), drainRefusalText(target))
     await state.syncWith([balancer])

@@ -4,7 +4,7 @@
  */
 import { isIP } from 'node:net'
 import * as z from 'zod'
-import type { OwnDrain } from '../../cluster/api/index.ts'
+import type { OwnDrain } from './answers.ts'
 import type { Address } from '../../base/tools/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import { isServerName } from '../pool/index.ts'

@@ -81,6 +81,6 @@ async function refusedByPool(
 ): Promise<Map<string, readonly string[]>> {
   const refused = new Map<string, readonly string[]>()
   for (const pool of new Set(pools))
-    refused.set(pool, (await apiRequest(socket, 'GET /v1/refused-members', { pool })).members)
+    refused.set(pool, (await apiRequest(socket, 'GET /internal/refused-members', { pool })).members)
   return refused
 }

@@ -60,12 +60,16 @@ export const serfCommand: SerfCommand = async (args, console) => {
 async function checkLeave(
   client: RpcClient,
   socket: string,
-  params: RequestOf<'POST /v1/leave-check'>,
+  params: RequestOf<'POST /internal/leave-check'>,
 ) {
   const status = await apiRequest(socket, 'GET /v1/status').catch(() => undefined)
   if (status === undefined) return undefined
   if (status.node !== (await client.agentName())) return undefined
-  const { replacing = [], held = [], waitMs } = await apiRequest(socket, 'POST /v1/leave-check', params)
+  const {
+    replacing = [],
+    held = [],
+    waitMs,
+  } = await apiRequest(socket, 'POST /internal/leave-check', params)
   if (replacing.length > 0)
     printMessage(
       `waiting until other hosts replace the replicas of ${printable(replacing.join(', '))}; the agent leaves also after Ctrl-C`,

@@ -7,6 +7,7 @@ import { silentLog } from '../../base/tools/index.ts'
 import { type ApiBackend, PeerUnreachableError, RefusedError } from '../../cluster/api/index.ts'
 import { startApi } from '../../cluster/api/server.ts'
 import { type RestartOptions, runRestart } from './restart.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
 
 /** The responses of the hosts, by endpoint. */
 type Script = Readonly<Record<string, (node: string) => unknown>>
@@ -32,7 +33,7 @@ async function restart(script: Script, options: Partial<RestartOptions> = {}) {
   const restarted: string[] = []
   const responses: Script = {
     'GET /v1/members': () => ({ members: ['web-3', 'web-2', 'web-1'].map(name => memberOf(name)) }),
-    'GET /v1/refused-members': () => ({ members: [] }),
+    'GET /internal/refused-members': () => ({ members: [] }),
     'GET /v1/status': () => WEB,
     'POST /v1/restart': node => ({ restart: 'begun', count: restarted.push(node) }),
     'GET /v1/rollout': () => READY,
@@ -43,7 +44,10 @@ async function restart(script: Script, options: Partial<RestartOptions> = {}) {
   )
   const ask = async (node: string, endpoint: string) => responses[endpoint]?.(node)
   const backend = () => ({ node: 'web-1', ask, handlers }) as unknown as ApiBackend
-  await using _ = await startApi({ socketPath: socket }, { log: silentLog, backend })
+  await using _ = await startApi(
+    { socketPath: socket },
+    { log: silentLog, routes: ALL_ROUTES, backend },
+  )
   const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
   const stdout = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
   const textOf = ({ mock }: typeof stderr) => mock.calls.map(([text]) => String(text)).join('')
@@ -105,7 +109,7 @@ test.each([
 
 test('a host that the pool does not allow is left out, also if it names no pool', async () => {
   const { stderr, restarted, exit } = await restart({
-    'GET /v1/refused-members': () => ({ members: ['web-2'] }),
+    'GET /internal/refused-members': () => ({ members: ['web-2'] }),
     'GET /v1/status': node =>
       node === 'web-2' ? { services: [{ name: 'web', state: 'ready' }] } : WEB,
   })

@@ -1,4 +1,5 @@
-import { apiRequest, NotFoundError, type RolloutOutcome } from '../../cluster/api/index.ts'
+import { apiRequest, NotFoundError } from '../../cluster/api/index.ts'
+import type { RolloutOutcome } from '../../replicas/deploy/answers.ts'
 import { joinNames, messageOf, shell, systemClock } from '../../base/tools/index.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'
 import { findReplica } from '../client/find-replica.ts'

@@ -3,7 +3,8 @@ import { once } from 'node:events'
 import { constants } from 'node:os'
 import { isatty } from 'node:tty'
 import { shellQuote, systemProgram } from '../../base/tools/index.ts'
-import { apiRequest, type ServiceContext } from '../../cluster/api/index.ts'
+import { apiRequest } from '../../cluster/api/index.ts'
+import type { ServiceContext } from '../../replicas/applications/answers.ts'
 import { commandFor, makeServiceSpec } from '../../host/supervisor/index.ts'
 import { type ApiOptions, socketOf } from '../options/api-options.ts'
 import { type CommandSpec, splitAtDashes } from '../options/command-spec.ts'
@@ -39,7 +40,7 @@ async function runHere(
   program: readonly string[],
   options: ApiOptions,
 ): Promise<number> {
-  const context = await apiRequest(socketOf(options), 'GET /v1/service-context', { service })
+  const context = await apiRequest(socketOf(options), 'GET /internal/service-context', { service })
   const hasTerminal = process.stdin.isTTY && process.stdout.isTTY
   const { argv, env } =
     context.image === undefined

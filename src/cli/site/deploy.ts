@@ -12,7 +12,7 @@ import {
   shell,
   VERSION,
 } from '../../base/tools/index.ts'
-import { WATCH_MS_MAX } from '../../cluster/api/index.ts'
+import { WATCH_MS_MAX } from '../../replicas/deploy/client.ts'
 import { findHost, labelOf, type Site, withSecrets } from '../../config/site.ts'
 import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'

@@ -1,12 +1,8 @@
 /** Offers a release to the hosts, starts the agents' job, and tells the user how it ends. */
 import { randomUUID } from 'node:crypto'
 import { formatCount, joinNames, messageOf, shell } from '../../base/tools/index.ts'
-import {
-  type DeployEvent,
-  type DeployReport,
-  RefusedError,
-  type RolloutOutcome,
-} from '../../cluster/api/index.ts'
+import { RefusedError } from '../../cluster/api/index.ts'
+import type { DeployEvent, DeployReport, RolloutOutcome } from '../../replicas/deploy/answers.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { userName } from '../options/user-name.ts'
 import { preDeployLines } from '../output/deploy-text.ts'

@@ -5,12 +5,8 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { hostname, setPriority } from 'node:os'
 import { makeDirectory, poll, systemClock, VERSION, writeFileAtomic } from '../../base/tools/index.ts'
-import {
-  AgentUnreachableError,
-  apiRequest,
-  type DeployReport,
-  type RequestOf,
-} from '../../cluster/api/index.ts'
+import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
+import type { DeployReport } from '../../replicas/deploy/answers.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
 import type { BuildPlan } from '../../config/site.ts'
 import { readRelease } from '../../replicas/applications/index.ts'
@@ -120,7 +116,7 @@ export const OPERATIONS = {
     if (request.release !== undefined && !existsSync(path))
       await writeFileAtomic(path, JSON.stringify(request.release))
     const { keepsDatabases } = request
-    const report = await apiRequest(socket, 'POST /v1/offer', {
+    const report = await apiRequest(socket, 'POST /internal/offer', {
       application,
       release: id,
       keepsDatabases,
@@ -131,18 +127,20 @@ export const OPERATIONS = {
   },
 
   offer(
-    request: Omit<RequestOf<'POST /v1/offer'>, 'application'>,
+    request: Omit<RequestOf<'POST /internal/offer'>, 'application'>,
     { application, socket }: StageContext,
   ) {
-    return apiRequest(socket, 'POST /v1/offer', { ...request, application })
+    return apiRequest(socket, 'POST /internal/offer', { ...request, application })
   },
 
   /** Starts the agents' job, unless another one runs. */
   begin(
-    request: Omit<RequestOf<'POST /v1/application-deploy'>['body'], 'application'>,
+    request: Omit<RequestOf<'POST /internal/application-deploy'>['body'], 'application'>,
     { application, socket }: StageContext,
   ) {
-    return apiRequest(socket, 'POST /v1/application-deploy', { body: { ...request, application } })
+    return apiRequest(socket, 'POST /internal/application-deploy', {
+      body: { ...request, application },
+    })
   },
 
   /** Reports the events of a job until it ends. It waits for an agent that restarts. */
@@ -152,7 +150,7 @@ export const OPERATIONS = {
   ) {
     for (let after = 0; ; ) {
       const request = { service, id, node, after, wait: FOLLOW_WAIT_MS }
-      const ask = () => apiRequest(socket, 'GET /v1/deploy', request, signal)
+      const ask = () => apiRequest(socket, 'GET /internal/deploy', request, signal)
       const report =
         (await poll(() => ask().catch(() => undefined), {
           pauseMs: 500,
@@ -166,7 +164,7 @@ export const OPERATIONS = {
   },
 
   interrupt({ id }: { id: string }, { socket }: StageContext) {
-    return apiRequest(socket, 'POST /v1/deploy-interrupt', { id })
+    return apiRequest(socket, 'POST /internal/deploy-interrupt', { id })
   },
 
   /** Waits until a host that has caught up runs its services. @returns those that fail, with the reason */
@@ -190,7 +188,7 @@ export const OPERATIONS = {
 export type Operations = typeof OPERATIONS
 
 function hostOf({ socket, application }: StageContext) {
-  return apiRequest(socket, 'GET /v1/application', { application })
+  return apiRequest(socket, 'GET /internal/application', { application })
 }
 
 async function buildsOf(context: StageContext): Promise<Builds> {

@@ -1,30 +1,30 @@
-/** Applies the rights in `routes.ts` to each kind of caller, and says why a request is refused. */
+/** Applies the rights of the routes to each kind of caller, and says why a request is refused. */
 import { isIP } from 'node:net'
 import type { Role } from './answers/index.ts'
-import type { RawAnswer } from './endpoints.ts'
+import type { RawAnswer, RouteTable } from './endpoints.ts'
 import { errorAnswer, type Received } from './respond.ts'
-import type { ApiRoute } from './route.ts'
-import { routeOf, ROUTES } from './routes.ts'
+import { type ApiRoute, routeOf } from './route.ts'
+import { ROUTES } from './routes.ts'
 
 /** The result of an access check: the route if the request is allowed, otherwise the error answer. */
 export type Access = { readonly route: ApiRoute } | { readonly refusal: RawAnswer }
 
 /** Checks a request on the unix socket. It needs no key, because the file mode protects the socket. */
-export function socketAccess({ method, path }: Received): Access {
-  const route = routeOf(`${method} ${path}`)
+export function socketAccess(routes: RouteTable, { method, path }: Received): Access {
+  const route = routeOf(routes, `${method} ${path}`)
   if (route?.rights.includes('socket')) return { route }
-  const known = Object.keys(ROUTES)
-    .filter(endpoint => routeOf(endpoint)?.rights.includes('socket'))
-    .map(endpoint => endpoint.split(' '))
+  const known = Object.entries(routes)
+    .filter(([, { rights }]) => rights.includes('socket'))
+    .map(([endpoint]) => endpoint.split(' '))
   const methods = known.filter(([, knownPath]) => knownPath === path).map(([name]) => name)
   if (methods.length > 0) return refuse(405, `${path} accepts only ${methods.join(', ')}`)
   const paths = new Set(known.map(([, knownPath]) => knownPath))
   return refuse(404, `this path does not exist; known paths are ${[...paths].join(', ')}`)
 }
 
-/** Checks a request that has come with a valid key of this role. */
+/** Checks a request that has come with a valid key of this role. A key reaches only promised routes. */
 export function keyAccess({ method, path }: Received, role: Role): Access {
-  const route = routeOf(`${method} ${path}`)
+  const route = routeOf(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
   if (role === 'metrics') return refuse(403, 'this key is only for GET /metrics')
   if (role === 'traefik') return refuse(403, 'this key is only for GET /v1/traefik')
@@ -37,9 +37,14 @@ export function keyAccess({ method, path }: Received, role: Role): Access {
  * Checks a request from another agent. Refuses the parameter `node`, so that no agent can relay a
  * request to a third agent.
  */
-export function agentAccess(request: Received, hasBalancerKey: boolean, node = 'this host'): Access {
+export function agentAccess(
+  routes: RouteTable,
+  request: Received,
+  hasBalancerKey: boolean,
+  node = 'this host',
+): Access {
   const { method, path, query, ip, isRestricted } = request
-  const route = query.has('node') ? undefined : routeOf(`${method} ${path}`)
+  const route = query.has('node') ? undefined : routeOf(routes, `${method} ${path}`)
   if (route?.isCommand === true && isRestricted === true)
     return refuse(
       403,

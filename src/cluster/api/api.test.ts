@@ -18,6 +18,7 @@ import {
 } from './index.ts'
 import { SocketTakenError } from './errors.ts'
 import { startApi } from './server.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
 
 let folder = ''
 let socketPath = ''
@@ -69,7 +70,7 @@ const HANDLERS: Partial<Handlers> = {
     answered: [],
     silent: ['lb-3'],
   }),
-  'POST /v1/leave-check': ({ force }) => {
+  'POST /internal/leave-check': ({ force }) => {
     if (!force) throw new RefusedError('pool web has 1 server')
     return { leave: 'this node may leave' }
   },
@@ -82,7 +83,10 @@ function backendWith(handlers: Partial<Handlers> = {}): ApiBackend {
 }
 
 function serve(handlers?: Partial<Handlers>): Promise<AsyncDisposable> {
-  return startApi({ socketPath }, { log: silentLog, backend: () => backendWith(handlers) })
+  return startApi(
+    { socketPath },
+    { log: silentLog, routes: ALL_ROUTES, backend: () => backendWith(handlers) },
+  )
 }
 
 test('a running agent returns its status and hands over, and only its user can open the socket', async () => {
@@ -156,9 +160,9 @@ test('a drain is started, listed and cancelled with query parameters, and refuse
   await expect(apiRequest(socketPath, 'POST /v1/drain', { server: '' })).rejects.toThrow(
     'server: the parameter is missing',
   )
-  await expect(apiRequest(socketPath, 'POST /v1/leave-check')).rejects.toThrow(RefusedError)
+  await expect(apiRequest(socketPath, 'POST /internal/leave-check')).rejects.toThrow(RefusedError)
   expect(
-    await apiRequest(socketPath, 'POST /v1/leave-check', { force: true, reason: 'x' }),
+    await apiRequest(socketPath, 'POST /internal/leave-check', { force: true, reason: 'x' }),
   ).toHaveProperty('leave')
 })
 
@@ -245,7 +249,10 @@ test('a number in a query reaches the handler, and an invalid one is refused wit
 
 test('while the agent starts, it already owns the socket and says that it is starting', async () => {
   let routes: ApiBackend | undefined
-  await using _api = await startApi({ socketPath }, { log: silentLog, backend: () => routes })
+  await using _api = await startApi(
+    { socketPath },
+    { log: silentLog, routes: ALL_ROUTES, backend: () => routes },
+  )
   await expect(apiRequest(socketPath, 'GET /v1/status')).rejects.toThrow('the agent is starting')
   await expect(serve()).rejects.toThrow(SocketTakenError)
   routes = backendWith()
@@ -275,8 +282,9 @@ test('the client does not load zod, and the servers start without the schemas of
     )
     return atStart.flatMap(file => (file.type === 'chunk' ? file.moduleIds : [])).join('\n')
   }
-  const [client, servers] = [await filesOf('index.ts'), await filesOf('server.ts')]
+  const [client, servers] = [await filesOf('index.ts'), await filesOf('../../agent/routes.ts')]
   expect(servers).toContain('/zod/')
   expect(client).not.toContain('/zod/')
-  expect(servers).not.toContain('answers/common.ts')
+  expect(servers).toContain('drivers/server.ts')
+  expect(servers).not.toMatch(/answers\/common\.ts|\/answers\.ts/)
 })

@@ -13,8 +13,10 @@ const RAW_FIELDS = ['id', 'lastLine', 'errorLine', 'body']
 
 const TEXT_LENGTH_MAX = 1_000
 
-/** Loads the schemas of all answers. They are large, so an agent starts without them. */
-export const loadAnswerSchemas = () => import('./answers/index.ts')
+/** Loads the schema of a route's response. The schemas are large, so an agent starts without them. */
+export async function loadAnswerSchema({ answer }: ApiRoute): Promise<z.ZodType> {
+  return typeof answer === 'string' ? (await import('./answers/index.ts'))[answer] : await answer()
+}
 
 /**
  * Validates another agent's answer against the route's schema, and returns its data without unknown
@@ -23,7 +25,7 @@ export const loadAnswerSchemas = () => import('./answers/index.ts')
  */
 export async function checkAnswer(route: ApiRoute, answer: RawAnswer, node: string): Promise<unknown> {
   if (answer.status !== 200) throw errorIn(answer, node)
-  const schema: z.ZodType = (await loadAnswerSchemas())[route.answer]
+  const schema = await loadAnswerSchema(route)
   // `validate` stops at the first wrong item. `parse` would list them all, with 150 times the answer's memory.
   if (!z.validate(schema, answer.body)) throw new InvalidAnswerError(node, 'its content is wrong')
   const data = schema.parse(answer.body)

@@ -1,13 +1,20 @@
-/** The types that follow from the table in `routes.ts`. This file has no code, so it does not load zod. */
+/** The types that follow from the tables of routes. This file has no code, so it does not load zod. */
 import type * as z from 'zod'
 import type { Infer } from './answers/common.ts'
 import type * as answers from './answers/index.ts'
+import type { ApiRoute } from './route.ts'
 import type { ROUTES } from './routes.ts'
 
-type Routes = typeof ROUTES
+type Promised = typeof ROUTES
+
+/** All routes of an agent. `agent/routes.ts` adds the internal ones, by declaration merging. */
+export interface Routes extends Promised {}
 
 /** A method and a path, such as `GET /v1/status`. */
 export type ApiEndpoint = keyof Routes
+
+/** The rows of all routes, promised and internal. */
+export type RouteTable = Readonly<Record<ApiEndpoint, ApiRoute>>
 
 /** The endpoints that this caller may use, and whose answer is JSON. */
 export type EndpointFor<Caller> = {
@@ -35,7 +42,13 @@ export type ClientRequestOf<E extends ApiEndpoint> = RequestOf<E> & {
 }
 
 /** The answer to a request that has succeeded. */
-export type AnswerOf<E extends ApiEndpoint> = Infer<(typeof answers)[Routes[E]['answer']]>
+export type AnswerOf<E extends ApiEndpoint> = DataOf<Routes[E]['answer']>
+
+type DataOf<Answer> = Answer extends keyof typeof answers
+  ? Infer<(typeof answers)[Answer]>
+  : Answer extends () => Promise<infer Schema extends z.ZodType>
+    ? Infer<Schema>
+    : never
 
 /** Calls `listener` with each event of a stream. @returns a function that removes the listener */
 export type Watch<Event> = (listener: (event: Event) => void) => () => void

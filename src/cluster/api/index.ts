@@ -1,18 +1,14 @@
 /**
  * The client side of the agent's HTTP API: the types of all requests and answers, and a client for the
- * unix socket. The types are derived from the table in `routes.ts`. This file does not load zod, so that
+ * unix socket. The types are derived from the tables of routes. This file does not load zod, so that
  * commands start quickly. The HTTP servers are exported by `server.ts`.
  */
 export {
-  EVIDENCE,
   HISTORY_KINDS,
-  IMPACT_CODES,
   isProgramRole,
   RANGES,
   type Stage,
   STAGES,
-  STATE_LIMITS,
-  WATCH_MS_MAX,
 } from './answers/constants.ts'
 export type * from './answers/index.ts'
 export type { AuditRecord } from './audit.ts'
@@ -31,6 +27,8 @@ export type {
   RawAnswer,
   RawRequest,
   RequestOf,
+  Routes,
+  RouteTable,
 } from './endpoints.ts'
 export {
   AgentUnreachableError,

@@ -4,9 +4,13 @@
  * in `force: takes 1 or 0`.
  */
 import * as z from 'zod'
+import { RANGES } from './answers/constants.ts'
 import { reasonProblem } from './reason.ts'
 
+/** The longest wait for a drain: 30 days. Without a maximum, the wait could end at a date that JavaScript cannot format. */
+export const DRAIN_WAIT_MS_MAX = 30 * 24 * 3_600_000
 const SUBJECT_CHARACTERS_MAX = 256
+const SHORT_TEXT_CHARACTERS_MAX = 200
 const MISSING = 'the parameter is missing'
 /** ISO 8601 with a time zone. */
 const TIME = /^\d{4}-\d\d-\d\dT[\d:.]{5,20}(?:Z|[+-]\d\d:?\d\d)$/
@@ -15,6 +19,12 @@ export const text = z.preprocess(unlessEmpty, z.string(MISSING))
 
 /** An optional text. An empty text counts as absent. */
 export const optionalText = z.preprocess(unlessEmpty, z.string().optional()).optional()
+
+/** A text that is cut if it is too long. */
+export const shortText = text.overwrite(given => given.slice(0, SHORT_TEXT_CHARACTERS_MAX))
+export const optionalShortText = optionalText.overwrite(given =>
+  given?.slice(0, SHORT_TEXT_CHARACTERS_MAX),
+)
 
 /**
  * An optional parameter that narrows a change, such as `pool`. An empty value is refused: it may come
@@ -36,6 +46,8 @@ export const reason = z
     error: ({ input }) => reasonProblem(String(input)),
   })
   .optional()
+
+export const range = z.enum(RANGES, `takes ${RANGES.join(', ')}`).default('1h')
 
 /** A yes-or-no parameter. An unknown word is refused, so that `dry-run=yes` does not apply a change. */
 export const flag = z

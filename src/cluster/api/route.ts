@@ -11,13 +11,32 @@ import type * as answers from './answers/index.ts'
  */
 export type Caller = 'socket' | answers.Role | 'link' | 'ring' | 'balancer'
 
-/** A row of the table in `routes.ts`. A row whose `rights` have `ring` must set `isCommand`. */
+export const KIB = 1024
+export const MIB = 1024 * KIB
+
+type Method = 'GET' | 'POST' | 'DELETE'
+
+/** The table in `routes.ts`. docs/reference/stability.md promises its routes. */
+export type PromisedRoutes = Readonly<Record<`${Method} /${string}`, PromisedRoute>>
+
+/** The routes of a module that only agents and Muster's own commands use. They can change in each version. */
+export type InternalRoutes = Readonly<Record<`${Method} /internal/${string}`, InternalRoute>>
+
+/** A row whose `rights` have `ring` must set `isCommand`. */
 export type ApiRoute = Route &
   ({ readonly isCommand: boolean } | { readonly rights: readonly Exclude<Caller, 'ring'>[] })
 
-interface Route {
+export type PromisedRoute = ApiRoute & {
   /** One or two sentences for docs/reference/api.md. */
   readonly summary: string
+  readonly answer: keyof typeof answers
+  /** The generated documents describe no body. */
+  readonly body?: never
+}
+
+type InternalRoute = ApiRoute & { readonly rights: readonly ('socket' | 'ring' | 'balancer')[] }
+
+interface Route {
   /**
    * The callers that may use the route. If the list has `ring`, a client can add the parameter `node`,
    * and the agent forwards the request to that node.
@@ -37,10 +56,10 @@ interface Route {
    */
   readonly body?: z.ZodType
   /**
-   * The name of the answer's schema in `answers/`. It is only a name, so that the table does not import
-   * those schemas. An agent needs them only to check answers of other agents, and they take 3 MiB.
+   * The schema of the response: its name in `answers/`, or a function that loads it. No table imports
+   * the schemas, because they take 3 MiB. An agent needs them only to check responses of other agents.
    */
-  readonly answer: keyof typeof answers
+  readonly answer: keyof typeof answers | (() => Promise<z.ZodType>)
   /** The maximum size of another agent's answer. A longer one is refused before it is parsed. Default: 16 KiB. */
   readonly answerBytesMax?: number
   /** True if texts of the answer go into this agent's sentences. They are then marked as foreign. */
@@ -83,4 +102,12 @@ export interface Audit {
    * - `tried`: refused requests, too.
    */
   readonly handlerRecords: 'begun' | 'tried'
+}
+
+/** Returns the row for a method and a path, such as `GET /v1/status`. */
+export function routeOf(
+  routes: Readonly<Record<string, ApiRoute>>,
+  endpoint: string,
+): ApiRoute | undefined {
+  return Object.hasOwn(routes, endpoint) ? routes[endpoint] : undefined
 }

@@ -1,14 +1,12 @@
 /**
  * The servers of the HTTP API: on the unix socket, for the holders of keys, and for other agents. They check
- * rights and requests by the table in `routes.ts`, and call the agent's handlers. This file loads zod.
+ * rights and requests by the tables of routes, and call the agent's handlers. This file loads zod.
  */
-export { checkAnswer, loadAnswerSchemas } from './check-answer.ts'
-export { StateEntry as StateEntrySchema } from './answers/state.ts'
+export { checkAnswer, loadAnswerSchema } from './check-answer.ts'
 export { KeyedApi } from './drivers/keyed-api.ts'
 export { Keys } from './drivers/keys.ts'
 export {
   ASK_TIMEOUT_MS,
-  askPeer,
   openPeerStream,
   PeerClient,
   type RingKeys,
@@ -16,6 +14,7 @@ export {
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
 export { metricsText } from './metrics.ts'
+export * as params from './params.ts'
 export { respondToSelf } from './respond.ts'
-export type { ApiRoute } from './route.ts'
+export { type ApiRoute, type InternalRoutes, KIB, MIB } from './route.ts'
 export { ROUTES } from './routes.ts'

@@ -9,11 +9,13 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import * as z from 'zod'
 import { Scope, silentLog, systemClock } from '../../base/tools/index.ts'
 import type { ApiBackend, AskPeer, AuditRecord, RawRequest, Role } from './index.ts'
+import { ROLES } from './answers/constants.ts'
 import { answerOf } from './drivers/answer.ts'
 import { toRawRequest } from './raw-request.ts'
-import type { ApiRoute } from './route.ts'
-import { routeOf, ROUTES } from './routes.ts'
-import { askPeer, KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
+import { type ApiRoute, routeOf } from './route.ts'
+import { KeyedApi, Keys, startApi, startPeerApi } from './server.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
+import { askPeer } from '../../../test/support/ask-peer.ts'
 
 const RING_KEY = Buffer.alloc(32, 1)
 const BALANCER_KEY = Buffer.alloc(32, 2)
@@ -27,11 +29,11 @@ const eventLog: AuditRecord[] = []
 /** Each handler answers with its request. Each other node is the one on the port for other agents. */
 function backendOf(node: string): ApiBackend {
   const handlerOf = (endpoint: string) =>
-    routeOf(endpoint)?.format === 'events'
+    routeOf(ALL_ROUTES, endpoint)?.format === 'events'
       ? () => () => () => undefined
       : (given: object) => ({ node, given })
   const handlers = Object.fromEntries(
-    Object.keys(ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
+    Object.keys(ALL_ROUTES).map(endpoint => [endpoint, handlerOf(endpoint)]),
   )
   const ask: AskPeer = async (name, endpoint, given) =>
     (await askPeer(name, peer, { keys: [RING_KEY] }, toRawRequest(endpoint, given))).body as never
@@ -44,8 +46,13 @@ beforeAll(async () => {
   await once(probe, 'listening')
   peer.port = (probe.address() as AddressInfo).port
   await once(probe.close(), 'close')
-  const deps = { log: silentLog, clock: systemClock, backend: () => backendOf('lb') }
-  const peerDeps = { log: silentLog, balancerKey: BALANCER_KEY, backend: () => backendOf('web-1') }
+  const deps = {
+    log: silentLog,
+    clock: systemClock,
+    routes: ALL_ROUTES,
+    backend: () => backendOf('lb'),
+  }
+  const peerDeps = { ...deps, balancerKey: BALANCER_KEY, backend: () => backendOf('web-1') }
   scope.use(await startPeerApi(peer, { keys: [RING_KEY] }, peerDeps))
   scope.use(await startApi({ socketPath }, deps))
   const keyed = scope.use(new KeyedApi({ ...deps, keys, record: record => eventLog.push(record) }))
@@ -70,7 +77,7 @@ async function allowedBy(
   statusOf: (raw: RawRequest) => Promise<number | undefined>,
 ): Promise<string[]> {
   const allowed: string[] = []
-  for (const endpoint of Object.keys(ROUTES)) {
+  for (const endpoint of Object.keys(ALL_ROUTES)) {
     const [method = '', path = ''] = endpoint.split(' ')
     if ([200, 400].includes((await statusOf({ method, path })) ?? 0)) allowed.push(endpoint)
   }
@@ -119,41 +126,41 @@ const FOR_AGENTS = [
   'GET /v1/addresses',
   'POST /v1/move-address',
   'DELETE /v1/deploy',
-  'DELETE /v1/pre-deploy',
-  'GET /v1/deploy',
+  'DELETE /internal/pre-deploy',
+  'GET /internal/deploy',
   'GET /v1/host',
   'GET /v1/logs',
-  'GET /v1/in-traffic',
-  'GET /v1/outlier',
-  'GET /v1/own-scale',
-  'GET /v1/usage',
-  'POST /v1/counts',
-  'GET /v1/facts',
-  'GET /v1/view',
-  'GET /v1/own-metrics',
-  'GET /v1/own-traffic',
-  'GET /v1/pre-deploy',
+  'GET /internal/in-traffic',
+  'GET /internal/outlier',
+  'GET /internal/own-scale',
+  'GET /internal/usage',
+  'POST /internal/counts',
+  'GET /internal/facts',
+  'GET /internal/view',
+  'GET /internal/own-metrics',
+  'GET /internal/own-traffic',
+  'GET /internal/pre-deploy',
   'GET /v1/rollout',
-  'GET /v1/routes',
+  'GET /internal/routes',
   'GET /v1/status',
   'GET /v1/version',
-  'POST /v1/deploy-progress',
-  'GET /v1/own-drain',
-  'POST /v1/own-drain',
-  'POST /v1/state',
-  'POST /v1/trial',
-  'GET /v1/pool-errors',
-  'POST /v1/pre-deploy',
+  'POST /internal/deploy-progress',
+  'GET /internal/own-drain',
+  'POST /internal/own-drain',
+  'POST /internal/state',
+  'POST /internal/trial',
+  'GET /internal/pool-errors',
+  'POST /internal/pre-deploy',
   'POST /v1/restart',
 ]
 
 test('the unix socket answers all requests, except a login and those for other balancers', async () => {
   const allowed = await allowedBy(raw => statusOn(socketPath, raw))
   expect(
-    Object.keys(ROUTES)
+    Object.keys(ALL_ROUTES)
       .filter(endpoint => !allowed.includes(endpoint))
       .sort(),
-  ).toEqual(['GET /v1/address-report', 'GET /v1/certificates', 'POST /v1/login'])
+  ).toEqual(['GET /internal/address-report', 'GET /internal/certificates', 'POST /v1/login'])
 })
 
 test('a client without a key may do nothing, a viewer may read, and an operator may also drain, restart and scale', async () => {
@@ -166,10 +173,17 @@ test('a client without a key may do nothing, a viewer may read, and an operator 
   )
 })
 
+test('no key reaches an internal route, even if its row names the role', async () => {
+  addRoute('GET /internal/sample', { rights: ['socket', ...ROLES], answer: 'Version' })
+  const raw = { method: 'GET', path: '/internal/sample' }
+  expect(await statusOn(socketPath, raw)).toBe(200)
+  for (const role of ROLES) expect(await statusOn(keyedPath, raw, await keyFor(role))).toBe(403)
+})
+
 test('another agent may read and restart, gets certificates only with the balancer key, and cannot ask a third one', async () => {
   expect(await allowedForAgent(RING_KEY)).toEqual(FOR_AGENTS.toSorted())
   expect(await allowedForAgent(BALANCER_KEY)).toEqual(
-    [...FOR_AGENTS, 'GET /v1/address-report', 'GET /v1/certificates'].sort(),
+    [...FOR_AGENTS, 'GET /internal/address-report', 'GET /internal/certificates'].sort(),
   )
   expect(await allowedForAgent(BALANCER_KEY, '?node=lb')).toEqual([])
 })
@@ -189,16 +203,18 @@ test('each change that a key allows gets into the event log, also if its handler
 })
 
 /** Adds a row to the table until the test ends. */
+function addRoute(endpoint: string, route: ApiRoute): void {
+  Object.assign(ALL_ROUTES, { [endpoint]: route })
+  onTestFinished(() => void Reflect.deleteProperty(ALL_ROUTES, endpoint))
+}
+
 function addRouteWithBody(): void {
-  const route: ApiRoute = {
-    summary: '',
+  addRoute('POST /internal/sample', {
     rights: ['socket', 'ring'],
     isCommand: false,
     body: z.object({ hosts: z.array(z.string()) }),
     answer: 'Version',
-  }
-  Object.assign(ROUTES, { 'POST /v1/sample': route })
-  onTestFinished(() => void Reflect.deleteProperty(ROUTES, 'POST /v1/sample'))
+  })
 }
 
 const post = (path: string, body: unknown) =>
@@ -207,8 +223,14 @@ const post = (path: string, body: unknown) =>
 test('a new row gets its JSON body, also on another node', async () => {
   addRouteWithBody()
   const body = { hosts: ['wëb-1', 'web-2'] }
-  expect(await post('/v1/sample', body)).toEqual({ status: 200, body: { node: 'lb', given: { body } } })
-  expect((await post('/v1/sample?node=web-1', body)).body).toEqual({ node: 'web-1', given: { body } })
+  expect(await post('/internal/sample', body)).toEqual({
+    status: 200,
+    body: { node: 'lb', given: { body } },
+  })
+  expect((await post('/internal/sample?node=web-1', body)).body).toEqual({
+    node: 'web-1',
+    given: { body },
+  })
 })
 
 test('a body that is too large, no JSON or of another form is refused with the reason', async () => {
@@ -217,11 +239,11 @@ test('a body that is too large, no JSON or of another form is refused with the r
     status,
     body: { error: expect.stringMatching(error) },
   })
-  expect(await post('/v1/sample', { hosts: ['x'.repeat(65_536)] })).toEqual(
+  expect(await post('/internal/sample', { hosts: ['x'.repeat(65_536)] })).toEqual(
     refusal(413, /^body: at most 65536 bytes/),
   )
-  expect(await post('/v1/sample', undefined)).toEqual(refusal(400, /^body: it is not JSON/))
-  expect(await post('/v1/sample', { hosts: [7] })).toEqual(
+  expect(await post('/internal/sample', undefined)).toEqual(refusal(400, /^body: it is not JSON/))
+  expect(await post('/internal/sample', { hosts: [7] })).toEqual(
     refusal(400, /^body.hosts: .*expected string/),
   )
   expect(await post('/v1/restart?service=web', 'ignored')).toMatchObject({ status: 200 })

@@ -1,5 +1,5 @@
 /**
- * peers: asks other agents. Most questions are HTTPS requests, defined in `api/routes.ts`. A few are
+ * peers: asks other agents. Most questions are HTTPS requests for routes of the API. A few are
  * Serf queries, which decision 48 lists.
  */
 export { type BalancerStreams, type Peers, startPeers } from './peers.ts'

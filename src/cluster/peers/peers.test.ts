@@ -2,6 +2,7 @@ import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { type BalancerStreams, startPeers } from './peers.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
 
 test('a member cannot pass the stream that a balancer opens to it on to another balancer', async () => {
   await using scope = new Scope()
@@ -13,7 +14,12 @@ test('a member cannot pass the stream that a balancer opens to it on to another 
     cluster: { bind: { ip, port: 1 }, balancer_key: Buffer.alloc(32, 2) },
     api: { peer_port: port },
   }
-  const deps = { clock: systemClock, log: silentLog, ring: { keys: [Buffer.alloc(32, 1)] } }
+  const deps = {
+    clock: systemClock,
+    log: silentLog,
+    routes: ALL_ROUTES,
+    ring: { keys: [Buffer.alloc(32, 1)] },
+  }
   const peers = await startPeers(
     config as never,
     { ...deps, serf: serf as never, backend: () => undefined },
@@ -33,14 +39,19 @@ test('only 32 members of one address are asked, and a later member elsewhere sti
   const members = [memberAt('127.0.0.1', 'lb'), ...invented, memberAt('127.0.0.2', 'web')]
   const serf = { members: () => members, local: () => members[0] }
   const config = { cluster: { bind: members[0] }, api: { peer_port: freePort(systemRandom) } }
-  const deps = { clock: systemClock, log: silentLog, ring: { keys: [Buffer.alloc(32, 1)] } }
+  const deps = {
+    clock: systemClock,
+    log: silentLog,
+    routes: ALL_ROUTES,
+    ring: { keys: [Buffer.alloc(32, 1)] },
+  }
   const peers = await startPeers(
     config as never,
     { ...deps, serf: serf as never, backend: () => undefined },
     scope,
   )
   const names = members.slice(1).map(({ name }) => name)
-  const { failures } = await peers.askEach(names, 'GET /v1/facts', {})
+  const { failures } = await peers.askEach(names, 'GET /internal/facts', {})
   const tried = names.filter(name => !failures.get(name)?.message.includes('is not asked'))
   expect(tried).toEqual([...names.slice(0, 32), 'web'])
 })

@@ -1,5 +1,5 @@
 import type { Duplex } from 'node:stream'
-import { type ApiBackend, NotFoundError, PeerUnreachableError } from '../api/index.ts'
+import { type ApiBackend, NotFoundError, PeerUnreachableError, type RouteTable } from '../api/index.ts'
 import { openPeerStream, PeerClient, type RingKeys, startPeerApi } from '../api/server.ts'
 import {
   type Clock,
@@ -23,6 +23,7 @@ interface PeersDeps {
   readonly serf: GossipBackend
   /** Undefined if gossip is not encrypted. */
   readonly ring: RingKeys | undefined
+  readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
 }
 
@@ -61,7 +62,7 @@ export async function startPeers(
   }: Pick<NodeSettings, 'cluster'> & {
     readonly api: { readonly peer_port?: number | false | undefined }
   },
-  { clock, log, serf, ring, backend }: PeersDeps,
+  { clock, log, serf, ring, routes, backend }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
@@ -96,7 +97,14 @@ export async function startPeers(
   if (ring !== undefined && api.peer_port !== false) {
     // With port 0, the system has chosen the port of gossip.
     const address = { ip: cluster.bind.ip, port: portFor(cluster.bind.port || serf.local().port) }
-    const deps = { log: componentLog(log, 'api'), balancerKey, commandsFrom, backend, acceptStream }
+    const deps = {
+      log: componentLog(log, 'api'),
+      balancerKey,
+      commandsFrom,
+      routes,
+      backend,
+      acceptStream,
+    }
     try {
       const isMember = (ip: string) =>
         serf.members().some(member => member.ip === ip && member.status === 'alive')
@@ -110,14 +118,23 @@ export async function startPeers(
     }
   }
   const clientFor = (keys: RingKeys | undefined) =>
-    keys && api.peer_port !== false ? scope.use(new PeerClient(keys, clock)) : undefined
+    keys && api.peer_port !== false ? scope.use(new PeerClient(keys, routes, clock)) : undefined
   const clients = {
     ring: clientFor(ring),
     balancer: clientFor(ring && balancerKey && { keys: [balancerKey] }),
   }
   const missing = ring === undefined ? 'ring' : api.peer_port === false ? 'port' : 'balancer'
   return {
-    ...peerRequests({ clock, log, node: serf.local().name, backend, addressOf, clients, missing }),
+    ...peerRequests({
+      clock,
+      log,
+      node: serf.local().name,
+      routes,
+      backend,
+      addressOf,
+      clients,
+      missing,
+    }),
     ...peerQueries({ serf, log }),
     balancerStreams,
   }

@@ -2,6 +2,7 @@ import { expect, test } from 'vitest'
 import { type ApiBackend, RefusedError } from '../api/index.ts'
 import { freePort, Scope, silentLog, systemClock, systemRandom } from '../../base/tools/index.ts'
 import { startPeers } from './peers.ts'
+import { ALL_ROUTES } from '../../agent/routes.ts'
 
 const RING_KEY = Buffer.alloc(32, 1)
 const BALANCER_KEY = Buffer.alloc(32, 2)
@@ -22,7 +23,14 @@ async function twoAgents(
     const cluster = { bind: { ip: local.ip, port: 1 }, balancer_key: keys.balancer }
     const serf = { members: () => members, local: () => local } as never
     const backend = () => ({ node: local.name, handlers }) as unknown as ApiBackend
-    const deps = { clock, log: silentLog, serf, ring: keys.ring && { keys: [keys.ring] }, backend }
+    const deps = {
+      clock,
+      log: silentLog,
+      routes: ALL_ROUTES,
+      serf,
+      ring: keys.ring && { keys: [keys.ring] },
+      backend,
+    }
     return startPeers({ cluster, api: { peer_port: port } } as never, deps, scope)
   }
   await start(b)
@@ -75,8 +83,12 @@ test('an agent without a key can ask itself, and says that it needs the key for 
 test('a request for balancers uses the balancer key', async () => {
   const ask = async (keys: Parameters<typeof twoAgents>[2]) => {
     await using scope = new Scope()
-    const { peers } = await twoAgents(scope, { 'GET /v1/certificates': () => ({ node: 'b' }) }, keys)
-    return await peers.ask('b', 'GET /v1/certificates', {})
+    const { peers } = await twoAgents(
+      scope,
+      { 'GET /internal/certificates': () => ({ node: 'b' }) },
+      keys,
+    )
+    return await peers.ask('b', 'GET /internal/certificates', {})
   }
   expect(await ask({ ring: RING_KEY, balancer: BALANCER_KEY })).toEqual({ node: 'b' })
   await expect(ask({ ring: RING_KEY })).rejects.toMatchObject({ missing: 'balancer' })

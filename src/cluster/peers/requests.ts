@@ -1,7 +1,4 @@
-/**
- * Requests between agents. They are defined in `api/routes.ts`, and sent over HTTPS with a pre-shared
- * key.
- */
+/** Requests between agents. Each is a route of the API, and is sent over HTTPS with a pre-shared key. */
 import { setMaxListeners } from 'node:events'
 import {
   type AnswerOf,
@@ -13,6 +10,7 @@ import {
   type PeerEndpoint,
   PeerUnreachableError,
   type RequestOf,
+  type RouteTable,
   toRawRequest,
 } from '../api/index.ts'
 import {
@@ -21,7 +19,6 @@ import {
   type PeerClient,
   respondToSelf,
   type ApiRoute,
-  ROUTES,
 } from '../api/server.ts'
 import {
   type Address,
@@ -94,6 +91,7 @@ interface RequestDeps {
   readonly log: Log
   /** The name of this node. */
   readonly node: string
+  readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
   /** @throws NotFoundError, PeerUnreachableError */
   readonly addressOf: (node: string, key: 'ring' | 'balancer') => Address
@@ -114,7 +112,7 @@ export function peerRequests(deps: RequestDeps): PeerRequests {
     return (await answer) as AnswerOf<typeof endpoint>
   }
   return {
-    canAsk: endpoint => deps.clients[keyFor(ROUTES[endpoint])] !== undefined,
+    canAsk: endpoint => deps.clients[keyFor(deps.routes[endpoint])] !== undefined,
     ask,
     async askEach(nodes, endpoint, request, { timeoutMs, signal: given, onAnswer, purpose } = {}) {
       // Node warns if a signal has more than ten listeners.
@@ -152,25 +150,25 @@ export async function collectReplies<Answer>(
 }
 
 function askSelf<E extends PeerEndpoint>(
-  { clock, log, node, backend }: RequestDeps,
+  { clock, log, node, routes, backend }: RequestDeps,
   endpoint: E,
   request: RequestOf<E>,
   { timeoutMs = ASK_TIMEOUT_MS, signal = new AbortController().signal }: AskOptions,
 ): Promise<unknown> {
   const timeoutError = () => new PeerUnreachableError(`the agent of ${node} has not answered in time`)
   if (signal.aborted) throw timeoutError()
-  const answer = respondToSelf(ROUTES[endpoint], toRawRequest(endpoint, request), backend(), log)
+  const answer = respondToSelf(routes[endpoint], toRawRequest(endpoint, request), backend(), log)
   return withTimeout(answer, { clock, timeoutMs, signal, timeoutError })
 }
 
 async function askOther<E extends PeerEndpoint>(
-  { addressOf, clients, missing }: RequestDeps,
+  { routes, addressOf, clients, missing }: RequestDeps,
   node: string,
   endpoint: E,
   request: RequestOf<E>,
   options: AskOptions,
 ): Promise<unknown> {
-  const route: ApiRoute = ROUTES[endpoint]
+  const route = routes[endpoint]
   const address = addressOf(node, keyFor(route))
   const client = clients[keyFor(route)]
   if (client === undefined) throw new KeyNeededError(missing)

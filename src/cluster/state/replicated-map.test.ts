@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { STATE_LIMITS, type StateEntry } from '../api/index.ts'
+import { STATE_LIMITS, type StateEntry } from './entry.ts'
 import { seededRandom } from '../../base/tools/index.ts'
 import { ReplicatedMap } from './replicated-map.ts'
 

@@ -7,7 +7,8 @@
  */
 import { createHash } from 'node:crypto'
 import { isPlausibleTime } from '../../base/tools/index.ts'
-import { RefusedError, STATE_LIMITS, type StateEntry } from '../api/index.ts'
+import { RefusedError } from '../api/index.ts'
+import { STATE_LIMITS, type StateEntry } from './entry.ts'
 
 const DIGEST_CHARACTERS = 8
 

@@ -1,12 +1,7 @@
 import * as z from 'zod'
-import {
-  type AnswerOf,
-  KeyNeededError,
-  type RequestOf,
-  STATE_LIMITS,
-  type StateEntry,
-} from '../api/index.ts'
-import { type RingKeys, StateEntrySchema } from '../api/server.ts'
+import { type AnswerOf, KeyNeededError, type RequestOf } from '../api/index.ts'
+import { STATE_LIMITS, StateEntry } from './entry.ts'
+import type { RingKeys } from '../api/server.ts'
 import {
   type Clock,
   Listeners,
@@ -23,11 +18,11 @@ import { AntiEntropy } from './anti-entropy.ts'
 import { type EntryChange, ReplicatedMap } from './replicated-map.ts'
 import { Table } from './table.ts'
 
-const SYNC = 'POST /v1/state'
+const SYNC = 'POST /internal/state'
 const ASKING = { timeoutMs: 2_000, purpose: 'state' } as const
 
 export const SavedState = z.object({
-  entries: z.array(StateEntrySchema),
+  entries: z.array(StateEntry),
 })
 export type SavedState = z.output<typeof SavedState>
 

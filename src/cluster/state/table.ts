@@ -1,5 +1,6 @@
 import type * as z from 'zod'
-import { RefusedError, type StateEntry } from '../api/index.ts'
+import { RefusedError } from '../api/index.ts'
+import type { StateEntry } from './entry.ts'
 import type { EntryChange } from './replicated-map.ts'
 
 /** A valid value of a table. */

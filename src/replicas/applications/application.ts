@@ -9,7 +9,7 @@ import {
 import { hasReached, type Layer } from './layer.ts'
 import type { Deploy, SavedApplication } from './schema.ts'
 
-export type TrialRequest = RequestOf<'POST /v1/trial'>
+export type TrialRequest = RequestOf<'POST /internal/trial'>
 /** A deploy as the ring knows it. */
 export type DeployId = Pick<Deploy, 'number' | 'release'>
 

@@ -1,6 +1,7 @@
 /** Says which settings an application adds to those of its host. Pure. */
 import { isDeepStrictEqual } from 'node:util'
-import { STAGES, type Stage, type TrialReport } from '../../cluster/api/index.ts'
+import { STAGES, type Stage } from '../../cluster/api/index.ts'
+import type { TrialReport } from './answers.ts'
 import type { Release } from './schema.ts'
 
 /** The releases of one application that are in force on this host. */

@@ -1,4 +1,5 @@
-import { NotFoundError, type ReplicaUsage, type RequestOf } from '../../cluster/api/index.ts'
+import { NotFoundError, type RequestOf } from '../../cluster/api/index.ts'
+import type { ReplicaUsage } from './answers.ts'
 import { type Clock, sumOf } from '../../base/tools/index.ts'
 import type { ServiceSpec, ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 import { type ProcessorTimes, readBacklog, readLimit, readTimes } from './drivers/processor.ts'
@@ -53,7 +54,7 @@ export class HostUsage {
   }
 
   /** @throws NotFoundError */
-  answer(request: RequestOf<'GET /v1/usage'>): Promise<ReplicaUsage> {
+  answer(request: RequestOf<'GET /internal/usage'>): Promise<ReplicaUsage> {
     const { clock, specs } = this.#deps
     const scaleOf = (service: string) => specs().find(({ name }) => name === service)?.scale
     const scale = scaleOf(request.service)
@@ -74,7 +75,7 @@ export class HostUsage {
    * Measures the serving replicas of a service. Starting and draining replicas are left out, because
    * their load says nothing about the cost of a request.
    */
-  async #measure({ service, withBacklog }: RequestOf<'GET /v1/usage'>): Promise<Measurement> {
+  async #measure({ service, withBacklog }: RequestOf<'GET /internal/usage'>): Promise<Measurement> {
     const isServing = ({ name, spec, state }: ServiceStatus) =>
       state === 'ready' && spec.scale !== undefined && (spec.replicaOf ?? name) === service
     const serving = this.#deps.supervisor.services().filter(isServing)

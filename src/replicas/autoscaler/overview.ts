@@ -1,8 +1,7 @@
-import type { OwnScale } from '../../cluster/api/index.ts'
+import type { Demand, OwnScale } from './answers.ts'
 import { peerOf } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { GossipBackend } from '../../gossip/serf/index.ts'
-import type { Demand } from './demand.ts'
 import type { Overrides } from './overrides.ts'
 import { type Replicas, type ReplicaSources, replicasIn } from './replicas.ts'
 
@@ -59,7 +58,7 @@ export class Overview {
     const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
     const { answers } = await this.#deps.peers.askEach(
       this.#nodesToAsk(name),
-      'GET /v1/own-scale',
+      'GET /internal/own-scale',
       {},
       options,
     )

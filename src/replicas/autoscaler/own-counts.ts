@@ -2,7 +2,7 @@ import type { RequestOf } from '../../cluster/api/index.ts'
 import { sumOf } from '../../base/tools/index.ts'
 import type { PoolSample, ServerSample } from '../../balancer/metrics/index.ts'
 
-export type PoolCounts = RequestOf<'POST /v1/counts'>['body']['pools'][number]
+export type PoolCounts = RequestOf<'POST /internal/counts'>['body']['pools'][number]
 
 /** The counts of one pool on one balancer in one second. `Second` explains the fields. */
 export type Counts = Omit<PoolCounts, 'pool'>

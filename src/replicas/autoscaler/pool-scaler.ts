@@ -1,8 +1,8 @@
-import type { ReplicaUsage, RequestOf } from '../../cluster/api/index.ts'
+import type { RequestOf } from '../../cluster/api/index.ts'
+import type { Demand, ReplicaUsage } from './answers.ts'
 import { DOWN_AFTER_MS, sumOf } from '../../base/tools/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { STICKY_SESSION_MS } from '../../balancer/pool/index.ts'
-import type { Demand } from './demand.ts'
 import type { Counts, OwnCounts } from './own-counts.ts'
 import { type Recommendation, ScalingRule, type Second } from './rule.ts'
 import type { ScaledPool } from './scaled-pools.ts'
@@ -118,7 +118,7 @@ export class PoolScaler {
   }
 
   /** Returns the usage request to send to the hosts. Undefined if no request is due. */
-  nextQuestion(): RequestOf<'GET /v1/usage'> | undefined {
+  nextQuestion(): RequestOf<'GET /internal/usage'> | undefined {
     const { service } = this.pool
     const isQuiet = this.#usages.size > 0 && this.#seconds - this.#usedAt > QUIET_SECONDS
     const isDue = this.#seconds - this.#askedAt >= (isQuiet ? ASK_SECONDS.quiet : ASK_SECONDS.busy)

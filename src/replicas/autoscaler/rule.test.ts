@@ -1,7 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { duringDeploy } from './demand.ts'
 import { seededRandom } from '../../base/tools/index.ts'
-import { type Recommendation, type RuleSettings, ScalingRule, type Second } from './rule.ts'
+import {
+  duringDeploy,
+  type Recommendation,
+  type RuleSettings,
+  ScalingRule,
+  type Second,
+} from './rule.ts'
 
 const START_SECONDS = 10
 const TIMEOUT_SECONDS = 10

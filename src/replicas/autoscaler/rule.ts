@@ -3,7 +3,7 @@
  * once and falls slowly. docs/decisions/0027 has the reasons.
  */
 import { sumOf } from '../../base/tools/index.ts'
-import type { Demand, DemandReason, DemandAlert } from './demand.ts'
+import type { Demand, DemandReason, DemandAlert } from './answers.ts'
 import { Peaks } from './peaks.ts'
 
 export interface RuleSettings {
@@ -326,4 +326,13 @@ function meanOf(samples: readonly Sample[], seconds: number): Sample {
     idle: mean('idle'),
     busy: mean('busy'),
   }
+}
+
+/**
+ * Returns the demand with the reason `deploy`. Call it while a deploy runs. The rule does not set this
+ * reason itself, because the deploy may have ended since the rule's last step.
+ */
+export function duringDeploy<T extends Pick<Demand, 'reason'>>(demand: T): T {
+  const { code } = demand.reason
+  return code === 'fixed' || code === 'asleep' ? demand : { ...demand, reason: { code: 'deploy' } }
 }

@@ -10,10 +10,11 @@ import {
   type ServerSample,
 } from '../../balancer/metrics/index.ts'
 import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
-import { type Demand, duringDeploy } from './demand.ts'
+import type { Demand } from './answers.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
 import { isUsed, PoolScaler } from './pool-scaler.ts'
+import { duringDeploy } from './rule.ts'
 import { type ScaledPool, scaledPoolsOf, type ScaledSettings } from './scaled-pools.ts'
 import type { ScalingAlert } from './sentences.ts'
 
@@ -177,7 +178,7 @@ export class Scaling {
     const request = scaler.nextQuestion()
     if (request === undefined) return
     const { serf, peers } = this.#deps
-    void peers.askEach(hostsOf(serf, request.service), 'GET /v1/usage', request, {
+    void peers.askEach(hostsOf(serf, request.service), 'GET /internal/usage', request, {
       ...ASKING,
       onAnswer: (host, usage) => scaler.hearUsage(new Map([[host, usage]])),
     })
@@ -192,7 +193,8 @@ export class Scaling {
     const pools = all.filter(counts => isUsed(counts) || this.#usedPools.has(counts.pool))
     this.#usedPools = new Set(all.filter(isUsed).map(({ pool }) => pool))
     const body = { balancer: serf.local().name, pools }
-    if (pools.length > 0) void peers.askEach(otherBalancers(serf), 'POST /v1/counts', { body }, ASKING)
+    if (pools.length > 0)
+      void peers.askEach(otherBalancers(serf), 'POST /internal/counts', { body }, ASKING)
   }
 
   #announce(): void {

@@ -11,13 +11,13 @@ import {
   type EndpointFor,
   type PeerEndpoint,
   PeerUnreachableError,
-  type PreDeployEvent,
-  type PreDeployReport,
   type RequestOf,
-  type RolloutOutcome,
   type RolloutReport,
 } from '../../cluster/api/index.ts'
+import type { PreDeployEvent, PreDeployReport, RolloutOutcome } from './answers.ts'
 import { type Clock, messageOf, shell, sleep } from '../../base/tools/index.ts'
+
+export { WATCH_MS_MAX } from './constants.ts'
 
 /** A service on one host. */
 export interface DeployTarget {
@@ -136,11 +136,11 @@ async function followPreDeploy(
   for (; ; await sleep(clock, PRE_DEPLOY_POLL_MS, signal)) {
     try {
       if (interrupt.aborted && !isStopped) {
-        await ask('DELETE /v1/pre-deploy', { id }, signal)
+        await ask('DELETE /internal/pre-deploy', { id }, signal)
         isStopped = true
         onEvent({ code: 'pre-deploy-stopping' })
       }
-      const report = await ask('GET /v1/pre-deploy', { id, after }, signal)
+      const report = await ask('GET /internal/pre-deploy', { id, after }, signal)
       const { lines, count } = report
       if (count > after)
         onEvent({ code: 'pre-deploy-output', missing: count - after - lines.length, lines })

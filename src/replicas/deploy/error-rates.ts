@@ -1,4 +1,4 @@
-import type { PoolErrors } from '../../cluster/api/index.ts'
+import type { PoolErrors } from './answers.ts'
 
 /** Says how far a host has switched its servers. */
 export type Switch = 'not-begun' | 'begun' | 'done'

@@ -32,9 +32,9 @@ function standUp(script: Script = {}, saved: { states: DeployState[] | Error } =
   const steps: string[] = []
   const history: string[] = []
   const responses: Script = {
-    'POST /v1/trial': () => ({ services: [WEB] }),
-    'POST /v1/pre-deploy': () => ({ id: String(steps.push('migration')) }),
-    'GET /v1/pre-deploy': () => ({ state: 'done', lines: [], count: 0 }),
+    'POST /internal/trial': () => ({ services: [WEB] }),
+    'POST /internal/pre-deploy': () => ({ id: String(steps.push('migration')) }),
+    'GET /internal/pre-deploy': () => ({ state: 'done', lines: [], count: 0 }),
     'GET /v1/rollout': () => READY,
     ...script,
   }
@@ -82,8 +82,11 @@ test('a deploy runs the migration, watches the first host, and then switches the
 })
 
 test.each<[string, Script]>([
-  ['fails', { 'GET /v1/pre-deploy': () => ({ state: 'failed', lines: [], count: 0 }) }],
-  ['is refused', { 'POST /v1/pre-deploy': () => Promise.reject(new RefusedError('it still runs')) }],
+  ['fails', { 'GET /internal/pre-deploy': () => ({ state: 'failed', lines: [], count: 0 }) }],
+  [
+    'is refused',
+    { 'POST /internal/pre-deploy': () => Promise.reject(new RefusedError('it still runs')) },
+  ],
 ])('if the migration %s, no host switches', async (_, script) => {
   const { run, steps } = standUp(script)
   expect((await run()).end).toBe('failed')
@@ -100,7 +103,7 @@ test('if the first host crashes during its watch, all other hosts keep their ver
 
 test('a first host that fails its few requests is watched until it has five errors', async () => {
   const { run, clock, steps } = standUp({
-    'GET /v1/pool-errors': (): object => {
+    'GET /internal/pool-errors': (): object => {
       const errors = steps.includes('a') ? Math.ceil((clock.nowMs() - startMs) / 5_000) : 0
       const servers = errors > 0 ? [{ node: 'a', address: 'new', requests: errors, errors }] : []
       return { servers, recent: { requests: 100, errors: 0 } }
@@ -123,7 +126,7 @@ test.each([
 ])('if host %s is lost after its switch, the deploy is %s', async (lost, end, expected) => {
   const isLost = (node: string): boolean => node === lost && steps.includes(lost)
   const { run, steps } = standUp({
-    'POST /v1/trial': node => (isLost(node) ? undefined : { services: [WEB] }),
+    'POST /internal/trial': node => (isLost(node) ? undefined : { services: [WEB] }),
     'GET /v1/rollout': node => (isLost(node) ? undefined : READY),
   })
   expect(await run()).toMatchObject({ end, missed: [{ node: lost }] })
@@ -160,7 +163,9 @@ test('a second deploy finds the one that runs, on this host or on another', asyn
   const here = standUp(HANGS_AT_B)
   await here.begin()
   expect(await here.begin({ id: 'second' })).toEqual({ id: 'own', node: 'a' })
-  const elsewhere = standUp({ 'GET /v1/deploy': node => (node === 'b' ? { id: 'other' } : undefined) })
+  const elsewhere = standUp({
+    'GET /internal/deploy': node => (node === 'b' ? { id: 'other' } : undefined),
+  })
   expect(await elsewhere.begin()).toEqual({ id: 'other', node: 'b' })
   expect(elsewhere.steps).toEqual([])
 })

@@ -1,10 +1,5 @@
-import {
-  type DeployBegun,
-  type DeployReport,
-  NotFoundError,
-  RefusedError,
-  type RequestOf,
-} from '../../cluster/api/index.ts'
+import { NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
+import type { DeployBegun, DeployReport } from './answers.ts'
 import { type Clock, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { aliveBalancers, type DeployHosts } from './hosts.ts'
@@ -95,7 +90,7 @@ export class DeployJobs {
    * Returns the progress of a deploy. Without an id, uses the application's newest deploy.
    * @throws NotFoundError
    */
-  async report({ service, id, after, wait }: RequestOf<'GET /v1/deploy'>): Promise<DeployReport> {
+  async report({ service, id, after, wait }: RequestOf<'GET /internal/deploy'>): Promise<DeployReport> {
     const record = [...this.#records.values()].findLast(
       ({ state }) => state.service === service && (id === undefined || state.id === id),
     )
@@ -139,7 +134,7 @@ export class DeployJobs {
     const others = hosts
       .members()
       .flatMap(({ name, status }) => (status === 'alive' && name !== node ? name : []))
-    const { answers } = await hosts.askEach(others, 'GET /v1/deploy', { service }, { signal })
+    const { answers } = await hosts.askEach(others, 'GET /internal/deploy', { service }, { signal })
     const found = [...answers].find(([, { end }]) => end === undefined)
     return found && { id: found[1].id, node: found[0] }
   }

@@ -1,9 +1,5 @@
-import {
-  NotFoundError,
-  RefusedError,
-  type PreDeployReport,
-  type RequestOf,
-} from '../../cluster/api/index.ts'
+import { NotFoundError, RefusedError, type RequestOf } from '../../cluster/api/index.ts'
+import type { PreDeployReport } from './answers.ts'
 import { type Random, shell } from '../../base/tools/index.ts'
 import { applicationOf } from '../../cluster/tags/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
@@ -45,7 +41,7 @@ export class PreDeploys {
    * Starts the `pre_deploy` command that a service has in an offered deploy, and returns the id of the run.
    * @throws NotFoundError; RefusedError if the service has no such command, or if it runs already
    */
-  begin({ service, deploy, user: actor = 'operator' }: RequestOf<'POST /v1/pre-deploy'>) {
+  begin({ service, deploy, user: actor = 'operator' }: RequestOf<'POST /internal/pre-deploy'>) {
     const { node, random, supervisor, eventLog, offeredServices } = this.#deps
     const specs = offeredServices(applicationOf(service), deploy)
     const spec = specs.find(({ name, replicaOf }) => name === service && replicaOf === undefined)

@@ -82,7 +82,7 @@ export class ProgressReporter implements Disposable {
       const { stoppedBy } =
         node === this.#deps.node
           ? reported.report(progress)
-          : await hosts.ask(node, 'POST /v1/deploy-progress', progress, { signal })
+          : await hosts.ask(node, 'POST /internal/deploy-progress', progress, { signal })
       this.stoppedBy ??= stoppedBy
       this.#late.delete(node)
     } catch (failure) {

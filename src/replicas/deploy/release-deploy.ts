@@ -1,13 +1,8 @@
 import { setMaxListeners } from 'node:events'
 import { type Clock, messageOf, poll, sumOf } from '../../base/tools/index.ts'
-import type {
-  DeployEnd,
-  HostOutcome,
-  RequestOf,
-  RolloutOutcome,
-  Stage,
-  TrialReport,
-} from '../../cluster/api/index.ts'
+import type { RequestOf, Stage } from '../../cluster/api/index.ts'
+import type { DeployEnd, HostOutcome, RolloutOutcome } from './answers.ts'
+import type { TrialReport } from '../applications/answers.ts'
 import { LEASE_MS } from '../applications/index.ts'
 import type { Deploy } from '../applications/schema.ts'
 import { type DeployTarget, isSilence, runPreDeploy, waitForRollout } from './client.ts'
@@ -16,7 +11,7 @@ import { aliveBalancers, type DeployHosts } from './hosts.ts'
 import { progressOf, type ProgressReporter } from './progress.ts'
 import type { DeployRecord } from './record.ts'
 
-export type ReleaseRequest = RequestOf<'POST /v1/application-deploy'>['body']
+export type ReleaseRequest = RequestOf<'POST /internal/application-deploy'>['body']
 
 interface ReleaseDeps {
   readonly node: string
@@ -231,7 +226,7 @@ export class ReleaseDeploy {
       const target = this.#target(host, service)
       const { number: deploy, user } = this.#deploy
       const preDeploy = await runPreDeploy(target, {
-        begin: () => target.ask('POST /v1/pre-deploy', { service, user, deploy }, agentStop),
+        begin: () => target.ask('POST /internal/pre-deploy', { service, user, deploy }, agentStop),
         interrupt,
         signal: AbortSignal.any([agentStop, host.loss.signal]),
         onEvent: event => record.add(event),
@@ -277,7 +272,7 @@ export class ReleaseDeploy {
       const rates = this.#rates.get(pool) ?? new ErrorRates()
       this.#rates.set(pool, rates)
       const balancers = aliveBalancers(hosts)
-      const { answers } = await hosts.askEach(balancers, 'GET /v1/pool-errors', { pool }, options)
+      const { answers } = await hosts.askEach(balancers, 'GET /internal/pool-errors', { pool }, options)
       for (const [balancer, answer] of answers)
         rates.add(balancer, answer, node => switches.get(node) ?? 'not-begun')
       const problem = rates.problem()
@@ -363,7 +358,7 @@ export class ReleaseDeploy {
     )
   }
 
-  #ask(node: string, stage: RequestOf<'POST /v1/trial'>['stage'], timeoutMs = ASK_MS) {
+  #ask(node: string, stage: RequestOf<'POST /internal/trial'>['stage'], timeoutMs = ASK_MS) {
     const { number, release } = this.#deploy
     const request = {
       application: this.#request.application,
@@ -372,7 +367,7 @@ export class ReleaseDeploy {
       job: this.#deps.node,
       stage,
     }
-    return this.#deps.hosts.ask(node, 'POST /v1/trial', request, { timeoutMs })
+    return this.#deps.hosts.ask(node, 'POST /internal/trial', request, { timeoutMs })
   }
 
   /** Keeps the first reason. Later failures follow from it. */

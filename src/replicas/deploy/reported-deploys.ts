@@ -11,7 +11,7 @@ import { applicationOf } from '../../cluster/tags/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 
 /** The summary of a deploy that its agent sends to the balancers. */
-export type DeployProgress = RequestOf<'POST /v1/deploy-progress'>
+export type DeployProgress = RequestOf<'POST /internal/deploy-progress'>
 
 interface DeploysDeps {
   readonly clock: Clock

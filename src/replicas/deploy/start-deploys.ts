@@ -35,14 +35,14 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
   await jobs.load()
   scope.defer(() => jobs.stop())
   const handlers: Partial<Handlers> = {
-    'POST /v1/application-deploy': ({ body }) =>
+    'POST /internal/application-deploy': ({ body }) =>
       jobs.begin(body, deps.applications.offerOf(body.application, body.number)),
-    'GET /v1/deploy': request => jobs.report(request),
-    'POST /v1/deploy-interrupt': ({ id }) => {
+    'GET /internal/deploy': request => jobs.report(request),
+    'POST /internal/deploy-interrupt': ({ id }) => {
       jobs.interrupt(id)
       return { stop: 'begun' }
     },
-    'POST /v1/deploy-progress': (progress, { ip }) => {
+    'POST /internal/deploy-progress': (progress, { ip }) => {
       const quote = (text?: string) => (text && ip !== undefined ? quoteAgent(ip, text) : text)
       const isName = /^[\w.-]*$/.test(progress.now ?? '')
       const now = isName ? progress.now : quote(progress.now)
@@ -52,9 +52,9 @@ export async function startDeploys(deps: DeploysDeps, scope: Scope): Promise<Dep
       reported.stop(service, user)
       return { stop: 'begun' }
     },
-    'POST /v1/pre-deploy': request => preDeploys.begin(request),
-    'GET /v1/pre-deploy': ({ id, after = 0 }) => preDeploys.report(id, after),
-    'DELETE /v1/pre-deploy': ({ id }) => {
+    'POST /internal/pre-deploy': request => preDeploys.begin(request),
+    'GET /internal/pre-deploy': ({ id, after = 0 }) => preDeploys.report(id, after),
+    'DELETE /internal/pre-deploy': ({ id }) => {
       preDeploys.stop(id)
       return { stop: 'begun' }
     },

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { StateEntry } from '../../cluster/api/index.ts'
+import type { StateEntry } from '../../cluster/state/entry.ts'
 import { Table } from '../../cluster/state/table.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { AllowedMembers } from './allowed-members.ts'

@@ -1,4 +1,5 @@
-import type { Handlers, OutlierOpinion } from '../../cluster/api/index.ts'
+import type { Handlers } from '../../cluster/api/index.ts'
+import type { OutlierOpinion } from './answers.ts'
 import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
 import { downTags, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
@@ -68,8 +69,8 @@ export function answerHosts({
 }: Pick<NewsDeps, 'pools' | 'opinionOf'>): Partial<Handlers> {
   const serversOf = (pool: string) => pools().find(({ name }) => name === pool)?.servers ?? []
   return {
-    'GET /v1/in-traffic': ({ pool }) => serversInTraffic(serversOf(pool)),
-    'GET /v1/outlier': ({ pool, host, port }) => {
+    'GET /internal/in-traffic': ({ pool }) => serversInTraffic(serversOf(pool)),
+    'GET /internal/outlier': ({ pool, host, port }) => {
       const server = serversOf(pool).find(
         server => !isListed(server) && memberOf(server) === host && server.port === port,
       )

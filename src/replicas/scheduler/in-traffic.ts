@@ -3,7 +3,7 @@
  * ready long before it gets traffic: its host may be just back from a freeze or a network split, or a
  * balancer may be slow.
  */
-import type { ServersInTraffic } from '../../cluster/api/index.ts'
+import type { ServersInTraffic } from './answers.ts'
 import { type Clock, groupBy } from '../../base/tools/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
@@ -18,7 +18,7 @@ const SILENT_MS_MAX = 10_000
 const ANSWER_MS_MAX = 1_000
 
 /**
- * Counts the ready servers of a pool for each host. This is a balancer's answer to `GET /v1/in-traffic`.
+ * Counts the ready servers of a pool for each host. This is a balancer's answer to `GET /internal/in-traffic`.
  */
 export function serversInTraffic(
   servers: readonly { name: string; port: number; state: string }[],
@@ -54,7 +54,12 @@ export class InTraffic {
   async ask(pool: string): Promise<(host: string) => number> {
     const { clock, serf, peers } = this.#deps
     const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'scale' } as const
-    const { answers } = await peers.askEach(balancersIn(serf), 'GET /v1/in-traffic', { pool }, options)
+    const { answers } = await peers.askEach(
+      balancersIn(serf),
+      'GET /internal/in-traffic',
+      { pool },
+      options,
+    )
     const nowMs = clock.nowMs()
     const silent = balancersIn(serf).filter(name => !answers.has(name))
     this.#silentSinceMs = new Map(silent.map(name => [name, this.#silentSinceMs.get(name) ?? nowMs]))

@@ -1,7 +1,7 @@
 /**
  * Replaces outliers: servers that hang or fail. Balancers detect an outlier, and its host replaces it.
  */
-import type { OutlierOpinion } from '../../cluster/api/index.ts'
+import type { OutlierOpinion } from './answers.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
 import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
@@ -87,7 +87,7 @@ async function replaceIfConfirmed(
   const { pool, port } = endpoint
   const request = { pool, host: serf.local().name, port }
   const options = { timeoutMs: ANSWER_MS_MAX, purpose: 'replace' } as const
-  const { answers } = await peers.askEach(balancersIn(serf), 'GET /v1/outlier', request, options)
+  const { answers } = await peers.askEach(balancersIn(serf), 'GET /internal/outlier', request, options)
   const { cause, isEjected, timeoutMs = 0 } = confirmedIn([...answers.values()]) ?? {}
   if (cause === undefined) return
   // If no other server does better, the cause may be a database. Then the process still answers its `ready` page.

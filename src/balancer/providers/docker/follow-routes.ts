@@ -110,7 +110,7 @@ function noteMember(
   if (status === 'left') ignore()
   else if (status !== 'alive' || tag === '?') others.setProblem(name)
   else if (tag === undefined) ignore()
-  else if (!peers.canAsk('GET /v1/routes')) ignore({ code: 'routes-without-key' })
+  else if (!peers.canAsk('GET /internal/routes')) ignore({ code: 'routes-without-key' })
   else if (!usesLabels()) ignore({ code: 'labels-unused', host: name })
   else if (tag === others.versionOf(name)) others.setProblem(name)
   else return true
@@ -128,7 +128,7 @@ async function askForRoutes(
 ): Promise<void> {
   const untold = (host: string, problem: string) =>
     others.setProblem(host, { code: 'containers-untold', host, problem })
-  const onAnswer = (name: string, answer: AnswerOf<'GET /v1/routes'>) => {
+  const onAnswer = (name: string, answer: AnswerOf<'GET /internal/routes'>) => {
     // An agent that starts has its tag before it answers. No further change may come, so it is asked again.
     if (answer.routes === undefined) throw new Error(`the agent of ${name} has not told them yet`)
     routes.set(name, answer.routes)
@@ -136,7 +136,7 @@ async function askForRoutes(
     if (told === undefined) untold(name, 'its answer is invalid')
     else others.set(name, told)
   }
-  const { failures } = await peers.askEach(names, 'GET /v1/routes', {}, { onAnswer })
+  const { failures } = await peers.askEach(names, 'GET /internal/routes', {}, { onAnswer })
   for (const [name, failure] of failures) untold(name, failure.message)
   const [first] = failures.values()
   if (first !== undefined) throw first

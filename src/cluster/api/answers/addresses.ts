@@ -43,10 +43,3 @@ export const AddressMoved = z.object({
     .describe('Only in a dry run: the balancer whose connections from the last move must end first.'),
 })
 export type AddressMoved = Infer<typeof AddressMoved>
-
-export const PeerAddressReport = z
-  .looseObject({ node: text, version: integer.describe('The version changes with the report.') })
-  .describe(
-    "A balancer's health, and its part in each shared address. Only other balancers read the further fields.",
-  )
-export type PeerAddressReport = Infer<typeof PeerAddressReport>

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, isoTime, number, text, texts, Why } from './common.ts'
+import { boolean, type Infer, integer, isoTime, number, text, texts } from './common.ts'
 
 export const BalancerDrain = z
   .object({
@@ -15,40 +15,11 @@ export const BalancerDrain = z
   .describe('A drain on one balancer.')
 export type BalancerDrain = Infer<typeof BalancerDrain>
 
-const AddressUse = z.object({
+export const AddressUse = z.object({
   held: integer.describe('The number of shared addresses that it holds, or takes over.'),
   connections: integer.optional().describe('Its connections to the others. Absent: not counted yet.'),
   oldestMs: number.optional(),
 })
-
-const poolName = text.regex(/^[\w-]{1,48}$/)
-
-export const OwnDrain = z
-  .object({
-    servers: integer.describe('The number of servers that the name means.'),
-    sessions: integer.describe("Open requests and tunnels, also those of HAProxy's old workers."),
-    oldestMs: number.optional().describe('Age of the oldest open request.'),
-    getsNewClients: boolean,
-    hasStickyClients: boolean.describe(
-      'True if clients of a sticky pool have used the server in the last seconds.',
-    ),
-    drainedAtMs: integer.optional().describe('The beginning of the drain. Absent: it has no drain.'),
-    suspendedIn: poolName
-      .optional()
-      .describe('A pool in which the drain is suspended, because the pool has no other live server.'),
-    poolBelowMinimum: z
-      .object({ pool: poolName, has: integer, drained: integer, min: integer })
-      .optional()
-      .describe('A pool that would have too few servers without this one.'),
-    addresses: AddressUse.optional().describe(
-      'Only if the server is a balancer that shares addresses.',
-    ),
-    moveRefusal: Why.optional().describe(
-      'Why that balancer cannot hand over its addresses. Only the balancer itself tells it.',
-    ),
-  })
-  .describe("One balancer's answer about a server that an operator drains.")
-export type OwnDrain = Infer<typeof OwnDrain>
 
 export const DrainReport = z
   .object({
@@ -102,12 +73,3 @@ export const DrainList = UndoneDrains.extend({
   answered: texts.describe('Balancers that have listed their drains.'),
 })
 export type DrainList = Infer<typeof DrainList>
-
-export const LeaveAllowed = z.object({
-  leave: z.literal('this node may leave'),
-  replacing: texts.optional().describe('The services whose replicas other hosts will start first.'),
-  waitMs: number
-    .optional()
-    .describe('Only on a balancer that shares addresses: how long it waits for its connections.'),
-  held: texts.optional().describe('The shared addresses that it will hand over first.'),
-})

@@ -1,6 +1,5 @@
 import * as z from 'zod'
-import { boolean, type Infer, integer, number, text, texts } from './common.ts'
-import { ReportContainer } from './report.ts'
+import { boolean, type Infer, integer, number, text } from './common.ts'
 
 export const HostReport = z.object({
   cpu: number.describe('The share of all cores that was used lately, from 0 to 1.'),
@@ -36,44 +35,3 @@ export const HostReport = z.object({
   ),
 })
 export type HostReport = Infer<typeof HostReport>
-
-export const LabeledRoutes = z
-  .object({
-    container: text.describe('The oldest of the containers.'),
-    pool: text
-      .optional()
-      .describe('Absent: the container cannot take these requests, and no other may get them.'),
-    routes: z.array(z.object({ host: text, path: text.optional(), except: texts.optional() })),
-    hasWeights: boolean.optional().describe('True if a container has another weight than 1.'),
-    settings: z
-      .record(text, z.unknown())
-      .describe('Settings of the pool, written as in `muster.yaml`.'),
-  })
-  .describe('The requests that the containers of one pool ask for by their labels.')
-
-export const LabeledRouteList = z.object({
-  routes: z.array(LabeledRoutes).optional().describe('Absent, like all other fields: not known yet.'),
-  version: text.optional().describe("The value of the host's tag `routes`."),
-  containers: z
-    .array(
-      ReportContainer.omit({ host: true }).extend({
-        ports: z.array(
-          z.object({
-            pool: text.optional(),
-            routes: texts,
-            address: text.optional(),
-            reason: z
-              .looseObject({ code: text })
-              .optional()
-              .describe('Why it gets no requests. Absent: it is ready.'),
-          }),
-        ),
-      }),
-    )
-    .optional()
-    .describe('All containers with labels, as the balancers of other hosts see them.'),
-  unannounced: z
-    .array(z.object({ pool: text, port: integer, weight: integer }))
-    .optional()
-    .describe("Ready servers for which the host's tags have no room."),
-})

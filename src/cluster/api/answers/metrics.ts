@@ -112,8 +112,3 @@ export const FailureList = z.object({
     .describe('The slowest are first. At most 20. Absent if there is none.'),
 })
 export type FailureList = Infer<typeof FailureList>
-
-export const PeerMetrics = z
-  .looseObject({})
-  .describe('Counts and histograms in a short form. Only agents read it.')
-export type PeerMetrics = Infer<typeof PeerMetrics>

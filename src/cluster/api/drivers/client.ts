@@ -20,7 +20,7 @@ type Arguments<Request> = object extends Request
   : [request: Request, signal?: AbortSignal]
 
 /**
- * Sends a request to a running agent. `routes.ts` has the parameters and the answer of each endpoint.
+ * Sends a request to a running agent. The endpoint's row has its parameters and its response.
  * @throws AgentUnreachableError, RefusedError, NotFoundError or ApiResponseError
  */
 export async function apiRequest<E extends EndpointFor<'socket'>>(

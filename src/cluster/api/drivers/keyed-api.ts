@@ -8,7 +8,8 @@ import { isProgramRole } from '../answers/constants.ts'
 import type { KeyReport, Login } from '../answers/index.ts'
 import { type AuditRecord, auditRecord, isRecordedByHandler, Refusals } from '../audit.ts'
 import { type Received, respond } from '../respond.ts'
-import { routeOf, ROUTES } from '../routes.ts'
+import { routeOf } from '../route.ts'
+import { ROUTES } from '../routes.ts'
 import type { Keys } from './keys.ts'
 import { type Page, readPage, sendPage } from './page.ts'
 import { send, sendError } from './send.ts'
@@ -114,7 +115,7 @@ export class KeyedApi implements AsyncDisposable {
     const { log, record } = this.#deps
     const backend = this.#deps.backend()
     const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
-    const audit = routeOf(`${request.method} ${request.path}`)?.audit
+    const audit = routeOf(ROUTES, `${request.method} ${request.path}`)?.audit
     const query = new URLSearchParams(request.query)
     const access = keyAccess(request, key.role)
     if ('refusal' in access) {

@@ -4,7 +4,9 @@ import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import type { ApiBackend } from '../endpoints.ts'
-import { askPeer, openPeerStream, PeerClient, startPeerApi } from './peers.ts'
+import { openPeerStream, PeerClient, startPeerApi } from './peers.ts'
+import { ALL_ROUTES } from '../../../agent/routes.ts'
+import { askPeer } from '../../../../test/support/ask-peer.ts'
 
 const KEY = Buffer.alloc(32, 1)
 const OTHER_KEY = Buffer.alloc(32, 2)
@@ -25,7 +27,13 @@ const STATUS = { method: 'GET', path: '/v1/status' }
 
 async function startPeer(scope: Scope, keys: readonly Uint8Array[]) {
   const address = await freeAddress()
-  scope.use(await startPeerApi(address, { keys }, { log: silentLog, backend: () => backend }))
+  scope.use(
+    await startPeerApi(
+      address,
+      { keys },
+      { log: silentLog, routes: ALL_ROUTES, backend: () => backend },
+    ),
+  )
   return address
 }
 
@@ -51,8 +59,8 @@ test('an open connection gets no answer after its key was removed, unless its ag
   await using scope = new Scope()
   const [keys, honestKeys] = [[KEY], [KEY]]
   const address = await startPeer(scope, keys)
-  using thief = new PeerClient({ keys: [KEY] }, systemClock)
-  using honest = new PeerClient({ keys: honestKeys }, systemClock)
+  using thief = new PeerClient({ keys: [KEY] }, ALL_ROUTES, systemClock)
+  using honest = new PeerClient({ keys: honestKeys }, ALL_ROUTES, systemClock)
   for (const client of [thief, honest]) await client.send('web-1', address, STATUS)
 
   keys[0] = honestKeys[0] = OTHER_KEY
@@ -77,7 +85,7 @@ test('another agent can read the status, but can neither change the configuratio
 test('only an agent with the balancer key opens a stream', async () => {
   await using scope = new Scope()
   const address = await freeAddress()
-  const deps = { log: silentLog, backend: () => backend, balancerKey: OTHER_KEY }
+  const deps = { log: silentLog, routes: ALL_ROUTES, backend: () => backend, balancerKey: OTHER_KEY }
   scope.use(
     await startPeerApi(
       address,

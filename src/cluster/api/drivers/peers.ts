@@ -17,14 +17,13 @@ import {
   memoize,
   messageOf,
   networkTest,
-  systemClock,
   unmappedIp,
 } from '../../../base/tools/index.ts'
 import { agentAccess } from '../access.ts'
-import type { AskOptions, RawAnswer, RawRequest } from '../endpoints.ts'
+import type { AskOptions, RawAnswer, RawRequest, RouteTable } from '../endpoints.ts'
 import { InvalidAnswerError, PeerUnreachableError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
-import { routeOf } from '../routes.ts'
+import { routeOf } from '../route.ts'
 import { answerOf, UnreadableAnswerError } from './answer.ts'
 import { send } from './send.ts'
 import { type ApiDeps, handleRequests, HTTP_LIMITS, listen } from './server.ts'
@@ -35,6 +34,7 @@ export interface RingKeys {
 }
 
 interface PeerApiDeps extends ApiDeps {
+  readonly routes: RouteTable
   /** The balancer key. Only a client with this key may fetch certificates or open a stream. */
   readonly balancerKey?: Uint8Array | undefined
   /** The setting `cluster.allow_commands_from`. */
@@ -101,7 +101,7 @@ export async function startPeerApi(
     if (secretOf(identities.get(socket)) === undefined) return void socket.destroy()
     const ip = unmappedIp(socket.remoteAddress ?? '?')
     const signed = { ...withSender(request, ip), isRestricted: !mayCommand(ip) }
-    const access = agentAccess(signed, isBalancer(socket), deps.backend()?.node)
+    const access = agentAccess(deps.routes, signed, isBalancer(socket), deps.backend()?.node)
     if ('refusal' in access) return send(response, access.refusal)
     send(response, await respond(access.route, signed, deps.backend(), deps.log), access.route)
   })
@@ -120,6 +120,7 @@ export async function startPeerApi(
 /** Sends requests to other agents with one key. For each agent, one idle connection stays open for 4 s. */
 export class PeerClient implements Disposable {
   readonly #ring: RingKeys
+  readonly #routes: RouteTable
   readonly #clock: Clock
   /** The pool of connections. No TLS session is resumed, so each connection proves the key. */
   readonly #connections = new Agent({
@@ -129,8 +130,9 @@ export class PeerClient implements Disposable {
     maxCachedSessions: 0,
   })
 
-  constructor(ring: RingKeys, clock: Clock) {
+  constructor(ring: RingKeys, routes: RouteTable, clock: Clock) {
     this.#ring = ring
+    this.#routes = routes
     this.#clock = clock
   }
 
@@ -142,7 +144,7 @@ export class PeerClient implements Disposable {
     { timeoutMs = ASK_TIMEOUT_MS, signal }: AskOptions = {},
   ): Promise<RawAnswer> {
     const { method, path, body } = raw
-    const route = routeOf(`${method} ${path.split('?')[0]}`)
+    const route = routeOf(this.#routes, `${method} ${path.split('?')[0]}`)
     const bytesMax = route?.answerBytesMax ?? ANSWER_BYTES_MAX
     const key = this.#ring.keys[0] as Uint8Array
     // The other agent may just be closing a kept connection. So only a request that can be sent again uses one.
@@ -167,20 +169,6 @@ export class PeerClient implements Disposable {
   [Symbol.dispose](): void {
     this.#connections.destroy()
   }
-}
-
-/**
- * Sends one request to an agent from a process that is no agent. The caller must check the answer.
- * @throws the errors of `PeerClient.send`
- */
-export async function askPeer(
-  node: string,
-  address: Address,
-  ring: RingKeys,
-  raw: RawRequest,
-): Promise<RawAnswer> {
-  using client = new PeerClient(ring, systemClock)
-  return await client.send(node, address, raw)
 }
 
 /**

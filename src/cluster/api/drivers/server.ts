@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { connect } from 'node:net'
 import { hasCode, type Log, messageOf, Scope } from '../../../base/tools/index.ts'
 import { socketAccess } from '../access.ts'
-import type { ApiBackend } from '../endpoints.ts'
+import type { ApiBackend, RouteTable } from '../endpoints.ts'
 import { SocketTakenError } from '../errors.ts'
 import { type Received, respond } from '../respond.ts'
 import { receive } from './receive.ts'
@@ -40,7 +40,7 @@ export const HTTP_LIMITS = { requestTimeout: 10_000, maxHeaderSize: 8192 }
  */
 export async function startApi(
   { socketPath }: ApiConfig,
-  { log, backend }: ApiDeps,
+  { log, backend, routes }: ApiDeps & { readonly routes: RouteTable },
 ): Promise<AsyncDisposable> {
   if (await isListening(socketPath)) throw new SocketTakenError(socketPath)
   rmSync(socketPath, { force: true })
@@ -48,7 +48,7 @@ export async function startApi(
   const server = createServer(HTTP_LIMITS)
   const streams = new Streams()
   const answer = async (request: Received, response: ServerResponse) => {
-    const access = socketAccess(request)
+    const access = socketAccess(routes, request)
     if ('refusal' in access) return send(response, access.refusal)
     streams.send(response, await respond(access.route, request, backend(), log), access.route)
   }

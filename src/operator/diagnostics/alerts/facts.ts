@@ -6,13 +6,15 @@ import type {
   AddressReport,
   DrainReport,
   HistoryRecord,
+  MemberReport,
+} from '../../../cluster/api/index.ts'
+import type {
   HostEnvironment,
   HostPoolFacts,
   HostServerFacts,
   HostServiceFacts,
-  MemberReport,
   SharedAlert,
-} from '../../../cluster/api/index.ts'
+} from '../answers.ts'
 import type { Endpoint } from '../../../cluster/tags/index.ts'
 import type { DriftReport, MissingSetting } from '../../../balancer/haproxy/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'

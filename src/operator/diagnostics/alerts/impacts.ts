@@ -3,7 +3,8 @@
  * evidence: either affected requests in the last 10 s, or a proof that requests cannot arrive or cannot
  * be counted.
  */
-import { IMPACT_CODES, type Status } from '../../../cluster/api/index.ts'
+import type { Status } from '../../../cluster/api/index.ts'
+import { IMPACT_CODES } from '../codes.ts'
 
 interface ImpactRow {
   readonly status: Status

@@ -5,7 +5,8 @@
  * message. If balancers cannot reach each other, each of them sends it.
  */
 import * as z from 'zod'
-import { type SharedAlert, type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
+import { type Status, type Summary, summaryLine } from '../../../cluster/api/index.ts'
+import type { SharedAlert } from '../answers.ts'
 import {
   backoffMs,
   type Clock,

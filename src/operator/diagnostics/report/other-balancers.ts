@@ -1,5 +1,6 @@
 /** Balancers ask each other for their views: their errors, the impact on their users, and their last notification. */
-import type { BalancerView, Summary } from '../../../cluster/api/index.ts'
+import type { Summary } from '../../../cluster/api/index.ts'
+import type { BalancerView } from '../answers.ts'
 import { type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
@@ -130,7 +131,7 @@ export class OtherBalancerViews {
   }
 
   async #ask(names: readonly string[], changed: string | undefined): Promise<void> {
-    if (!this.#deps.peers.canAsk('GET /v1/view')) return
+    if (!this.#deps.peers.canAsk('GET /internal/view')) return
     const askedAtMs = this.#deps.clock.nowMs()
     const views = await askForViews(this.#deps, names, changed, view => this.#store(view, askedAtMs))
     const before = this.unheard().join()
@@ -158,7 +159,7 @@ export class OtherBalancerViews {
 export async function askForSummary(deps: Deps): Promise<Summary | undefined> {
   const balancers = balancersIn(deps.serf)
   if (balancers.length === 0) return summaryWithoutBalancers(deps)
-  const hasKey = deps.peers.canAsk('GET /v1/view')
+  const hasKey = deps.peers.canAsk('GET /internal/view')
   const views = hasKey ? await askForViews(deps, balancers, undefined) : []
   if (views.length > 0) return summaryOf(views)
   const why = hasKey
@@ -226,7 +227,7 @@ async function askForViews(
   }
   await peers.askEach(
     names.slice(0, BALANCERS_MAX),
-    'GET /v1/view',
+    'GET /internal/view',
     { changed },
     { timeoutMs: TIMEOUT_MS, onAnswer },
   )

@@ -1,17 +1,16 @@
 import { join } from 'node:path'
 import type {
   AlertReport,
-  BalancerView,
   HealthReport,
   ReportEvent,
   ReportJob,
   ReportMoment,
   RequestSender,
-  SharedAlert,
   Summary,
   TrafficHistory,
   TrafficSample,
 } from '../../../cluster/api/index.ts'
+import type { BalancerView, SharedAlert } from '../answers.ts'
 import {
   isAtLeast,
   JobQueue,
@@ -283,7 +282,7 @@ export class Reporter {
   }
 
   /**
-   * Answers `GET /v1/view`.
+   * Answers `GET /internal/view`.
    * @param changed the name of a balancer whose own view has changed. That view is then fetched
    */
   view(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
@@ -494,7 +493,7 @@ export class Reporter {
       facts,
       balancing.status(),
       balancing.metrics.backups(),
-      peers.canAsk('GET /v1/facts'),
+      peers.canAsk('GET /internal/facts'),
     )
     const all = [this.#ownView(), ...this.#others.views()]
     const summary = summaryOf(all)

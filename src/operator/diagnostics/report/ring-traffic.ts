@@ -4,10 +4,10 @@ import {
   type MetricHistory,
   type TrafficMetrics,
   NotFoundError,
-  type PeerMetrics,
   type ReportPool,
   type TrafficSample,
 } from '../../../cluster/api/index.ts'
+import type { PeerMetrics } from '../answers.ts'
 import { groupBy, sleep, sumOf } from '../../../base/tools/index.ts'
 import {
   addTo,
@@ -176,7 +176,7 @@ export class RingTraffic {
           [
             name,
             absence ??
-              (await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)),
+              (await askBalancer(this.#deps, name, 'GET /internal/own-traffic', request, OwnTraffic)),
           ] as const,
       ),
     )
@@ -186,7 +186,7 @@ export class RingTraffic {
     return Object.keys(sample.balancers).length === 0 ? undefined : sample
   }
 
-  /** Answers `GET /v1/own-traffic`. @throws NotFoundError if nothing was measured */
+  /** Answers `GET /internal/own-traffic`. @throws NotFoundError if nothing was measured */
   ownTraffic({
     ago,
     servers,
@@ -202,7 +202,7 @@ export class RingTraffic {
     return answer as PeerMetrics
   }
 
-  /** Answers `GET /v1/own-metrics`. */
+  /** Answers `GET /internal/own-metrics`. */
   async ownMetrics(query: MetricQuery): Promise<PeerMetrics> {
     return ownMetricsJson(await this.#ownMetrics(query))
   }
@@ -232,7 +232,7 @@ export class RingTraffic {
     const isNew = last !== undefined && this.#deps.clock.nowMs() - last.atMs < ANSWER_VALID_MS
     const known = isNew && typeof last.answer === 'object' ? last.answer.servers : undefined
     const request = { servers: withServers || known === undefined }
-    const answer = await askBalancer(this.#deps, name, 'GET /v1/own-traffic', request, OwnTraffic)
+    const answer = await askBalancer(this.#deps, name, 'GET /internal/own-traffic', request, OwnTraffic)
     if (answer === 'silent') return // its last answer holds for a moment
     const whole = typeof answer === 'string' ? answer : { ...answer, servers: answer.servers ?? known }
     this.#heard.set(name, { answer: whole, atMs: this.#deps.clock.nowMs() })

@@ -1,5 +1,6 @@
 /** Makes the summary of the ring. Its input is the impact on users that each balancer reports. */
-import { EVIDENCE, type Summary } from '../../../cluster/api/index.ts'
+import type { Summary } from '../../../cluster/api/index.ts'
+import { EVIDENCE } from '../codes.ts'
 import { formatAge, formatCount, ifKnown, say, sumOf, utc } from '../../../base/tools/index.ts'
 import { inSentence } from '../alerts/groups.ts'
 import { byImpact, IMPACTS } from '../alerts/impacts.ts'

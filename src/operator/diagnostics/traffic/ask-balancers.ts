@@ -34,7 +34,10 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
   const others = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   const listed = others.map(({ name, status }) => {
     const ofRing = ({ left: 'left', failed: 'silent' } as Record<string, Absence>)[status]
-    return { name, absence: ofRing ?? (peers.canAsk('GET /v1/own-metrics') ? undefined : 'no-key') }
+    return {
+      name,
+      absence: ofRing ?? (peers.canAsk('GET /internal/own-metrics') ? undefined : 'no-key'),
+    }
   })
   const rankOf = ({ absence }: (typeof listed)[number]) => (absence === undefined ? 0 : 1)
   // One that lives is always named, so that the metrics do not look complete without it.
@@ -48,7 +51,7 @@ export function otherBalancersOf({ serf, peers }: AskDeps) {
 
 /** Asks one balancer. Returns its validated answer, or the reason why there is none. Never throws. */
 export async function askBalancer<
-  E extends 'GET /v1/own-traffic' | 'GET /v1/own-metrics',
+  E extends 'GET /internal/own-traffic' | 'GET /internal/own-metrics',
   T extends object,
 >(
   { peers }: AskDeps,
@@ -78,7 +81,10 @@ export async function askForMetrics(
   const untilMs = Math.round(deps.clock.wallMs())
   const asked = otherBalancersOf(deps).map(
     ({ name, absence }) =>
-      [name, absence ?? askBalancer(deps, name, 'GET /v1/own-metrics', query, OwnMetrics)] as const,
+      [
+        name,
+        absence ?? askBalancer(deps, name, 'GET /internal/own-metrics', query, OwnMetrics),
+      ] as const,
   )
   const answers = new Map<string, OwnMetrics>(own && [[deps.serf.local().name, await own]])
   const missing: MissingBalancer[] = []

@@ -1,4 +1,4 @@
-import type { EVIDENCE } from '../../../cluster/api/index.ts'
+import type { EVIDENCE } from '../codes.ts'
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import type { NotableVisitors } from '../../../balancer/haproxy/index.ts'
 import {

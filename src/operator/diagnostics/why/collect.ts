@@ -1,10 +1,6 @@
 /** Collects the facts for a question from this node and from other agents. */
-import type {
-  AddressReport,
-  DrainReport,
-  HistoryRecord,
-  HostFacts,
-} from '../../../cluster/api/index.ts'
+import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster/api/index.ts'
+import type { HostFacts } from '../answers.ts'
 import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
 import { addressUseOf } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'

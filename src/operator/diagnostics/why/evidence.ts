@@ -2,10 +2,10 @@
 import {
   type AddressReport,
   placesOf,
-  type ProbeFacts,
   type WhyEvidence,
   type WhyFact,
 } from '../../../cluster/api/index.ts'
+import type { ProbeFacts } from '../answers.ts'
 import { toOneLine } from '../../../base/tools/index.ts'
 import type { Detection } from '../../../balancer/pool/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'

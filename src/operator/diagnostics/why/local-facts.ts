@@ -1,6 +1,6 @@
 /** Collects what this agent knows: its services and, on a balancer, the servers in HAProxy. */
 import { createHash } from 'node:crypto'
-import type { HostEnvironment, ProbeFacts } from '../../../cluster/api/index.ts'
+import type { HostEnvironment, ProbeFacts } from '../answers.ts'
 import { concurrenciesIn } from '../../../cluster/tags/index.ts'
 import {
   formatAddress,

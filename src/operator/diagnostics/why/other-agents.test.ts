@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../lab/simulator/index.ts'
 import { SERVICE } from '../../../../test/support/sample-facts.ts'
-import type { HostFacts } from '../../../cluster/api/index.ts'
+import type { HostFacts } from '../answers.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import { OtherAgents } from './other-agents.ts'
 

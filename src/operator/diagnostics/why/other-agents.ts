@@ -1,4 +1,4 @@
-import type { HostFacts, HostServiceFacts } from '../../../cluster/api/index.ts'
+import type { HostFacts, HostServiceFacts } from '../answers.ts'
 import { backoffMs, type Clock, crowdPauseMs, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
@@ -62,7 +62,7 @@ export class OtherAgents {
 
   /** True if there are other members, and this agent lacks the ring key to ask them. */
   get needsKey(): boolean {
-    return !this.#deps.peers.canAsk('GET /v1/facts') && this.#members().length > 0
+    return !this.#deps.peers.canAsk('GET /internal/facts') && this.#members().length > 0
   }
 
   /** Returns the last answers of the members that are alive. */
@@ -86,10 +86,10 @@ export class OtherAgents {
    */
   async askAbout(nodes: readonly string[], what: string) {
     const { peers } = this.#deps
-    const asked = peers.canAsk('GET /v1/facts') ? nodes.slice(0, ASKED_MAX) : []
+    const asked = peers.canAsk('GET /internal/facts') ? nodes.slice(0, ASKED_MAX) : []
     const { answers, failures } = await peers.askEach(
       asked,
-      'GET /v1/facts',
+      'GET /internal/facts',
       { what, probe: true },
       { timeoutMs: TIMEOUT_MS },
     )
@@ -172,7 +172,7 @@ export class OtherAgents {
         answer,
       })
     }
-    if (asked.length === 0 || !peers.canAsk('GET /v1/facts')) return []
+    if (asked.length === 0 || !peers.canAsk('GET /internal/facts')) return []
     const onAnswer = (name: string, facts: HostFacts) => {
       const known = this.#known.get(name)
       if (known === undefined || askedAtMs < (known.answer?.atMs ?? 0)) return
@@ -187,7 +187,7 @@ export class OtherAgents {
     const names = asked.map(({ name }) => name)
     const { failures } = await peers.askEach(
       names,
-      'GET /v1/facts',
+      'GET /internal/facts',
       { probe },
       { timeoutMs: TIMEOUT_MS, onAnswer },
     )

@@ -1,6 +1,6 @@
-/** Answers `GET /v1/facts`, with which another agent asks for the facts of this host. */
-import type { Handlers, SharedAlert } from '../../../cluster/api/index.ts'
-import { loadAnswerSchemas } from '../../../cluster/api/server.ts'
+/** Answers `GET /internal/facts`, with which another agent asks for the facts of this host. */
+import type { Handlers } from '../../../cluster/api/index.ts'
+import type { SharedAlert } from '../answers.ts'
 import type { ServiceReason, ServiceStatus } from '../../../host/supervisor/index.ts'
 import { fromRaised } from '../alerts/alert.ts'
 import { isWell } from '../alerts/facts.ts'
@@ -21,7 +21,7 @@ const LISTED_MAX = { services: 200, servers: 200, pools: 2_000 }
 /** The maximum number of errors that an agent sends to another agent. */
 export const SHARED_ALERTS_MAX = 100
 
-export function answerFacts(all: Sources): Handlers['GET /v1/facts'] {
+export function answerFacts(all: Sources): Handlers['GET /internal/facts'] {
   let probing = 0
   return async ({ what, probe }, { isRestricted }) => {
     const sources =
@@ -39,7 +39,7 @@ export function answerFacts(all: Sources): Handlers['GET /v1/facts'] {
     const alerts =
       sources.balancer === undefined && what === undefined ? await raisedErrors(sources) : []
     // Parsing drops the fields that only this agent needs.
-    return (await loadAnswerSchemas()).HostFacts.parse({
+    return (await import('../answers.ts')).HostFacts.parse({
       services: wellLast(services, isWell, LISTED_MAX.services).map(service => ({
         ...service,
         lines: undefined,

@@ -1,5 +1,6 @@
 /** Shows how the sinks of `log.ship` are doing: those of this host, and on a balancer those of all hosts. */
-import type { HostFacts, SinkReport } from '../../../cluster/api/index.ts'
+import type { SinkReport } from '../../../cluster/api/index.ts'
+import type { HostFacts } from '../answers.ts'
 import {
   type Clock,
   formatAge,

@@ -2,10 +2,10 @@ import type { CertificateMessage } from '../../../balancer/acme/sentences.ts'
 import type {
   AddressReport,
   DrainReport,
-  HostFacts,
   ReportProvider,
   SinkReport,
 } from '../../../cluster/api/index.ts'
+import type { HostFacts } from '../answers.ts'
 import type { Clock, Log } from '../../../base/tools/index.ts'
 import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'

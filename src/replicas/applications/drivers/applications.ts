@@ -10,7 +10,8 @@ import {
   StateFile,
 } from '../../../base/tools/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
-import { type ApplicationReport, NotFoundError, type TrialReport } from '../../../cluster/api/index.ts'
+import { type ApplicationReport, NotFoundError } from '../../../cluster/api/index.ts'
+import type { TrialReport } from '../answers.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import { applicationOf, completeNumberIn, deployTags } from '../../../cluster/tags/tags.ts'
 import type { GossipBackend } from '../../../gossip/serf/index.ts'

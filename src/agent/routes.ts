@@ -1,0 +1,34 @@
+/** Joins the promised API and the internal routes of all modules. */
+import { ACME_ROUTES } from '../balancer/acme/routes.ts'
+import { DRAIN_ROUTES } from '../balancer/drain/routes.ts'
+import { PROVIDER_ROUTES } from '../balancer/providers/routes.ts'
+import { VIP_ROUTES } from '../balancer/vip/routes.ts'
+import type { RouteTable } from '../cluster/api/index.ts'
+import { ROUTES } from '../cluster/api/server.ts'
+import { STATE_ROUTES } from '../cluster/state/routes.ts'
+import { DIAGNOSTICS_ROUTES } from '../operator/diagnostics/routes.ts'
+import { APPLICATION_ROUTES } from '../replicas/applications/routes.ts'
+import { AUTOSCALER_ROUTES } from '../replicas/autoscaler/routes.ts'
+import { DEPLOY_ROUTES } from '../replicas/deploy/routes.ts'
+import { SCHEDULER_ROUTES } from '../replicas/scheduler/routes.ts'
+
+const INTERNAL_ROUTES = {
+  ...STATE_ROUTES,
+  ...VIP_ROUTES,
+  ...ACME_ROUTES,
+  ...PROVIDER_ROUTES,
+  ...DRAIN_ROUTES,
+  ...APPLICATION_ROUTES,
+  ...SCHEDULER_ROUTES,
+  ...AUTOSCALER_ROUTES,
+  ...DEPLOY_ROUTES,
+  ...DIAGNOSTICS_ROUTES,
+}
+type Internal = typeof INTERNAL_ROUTES
+
+// This gives handlers, `peers.ask` and `apiRequest` the types of the internal routes.
+declare module '../cluster/api/index.ts' {
+  interface Routes extends Internal {}
+}
+
+export const ALL_ROUTES: RouteTable = { ...ROUTES, ...INTERNAL_ROUTES }

@@ -1,0 +1,38 @@
+import * as z from 'zod'
+import { type InternalRoutes, params } from '../../cluster/api/server.ts'
+
+const target = { server: params.text, pool: params.filter }
+const answers = () => import('./answers.ts')
+
+export const DRAIN_ROUTES = {
+  /** Tells how this balancer alone uses a server, and whether it could do without it. */
+  'GET /internal/own-drain': {
+    rights: ['socket', 'ring'],
+    isCommand: false,
+    query: z.object(target),
+    answer: async () => (await answers()).OwnDrain,
+    hasSentences: true,
+    isForBalancers: true,
+  },
+  /** Stores a drain for the whole cluster, unless too few servers would be left on this balancer. */
+  'POST /internal/own-drain': {
+    rights: ['socket', 'ring'],
+    isCommand: false,
+    query: z.object({
+      ...target,
+      by: params.text, // the operator, for example `root@lb-1`
+      force: params.flag,
+      reason: params.reason,
+      wait: params.wait(params.DRAIN_WAIT_MS_MAX),
+    }),
+    answer: async () => (await answers()).OwnDrain,
+    hasSentences: true,
+    isForBalancers: true,
+  },
+  /** Refuses if a pool needs this node's servers, or has no other balancer, or a shared address cannot move. */
+  'POST /internal/leave-check': {
+    rights: ['socket'],
+    query: z.object({ force: params.flag, yes: params.flag, reason: params.reason }),
+    answer: async () => (await answers()).LeaveAllowed,
+  },
+} as const satisfies InternalRoutes

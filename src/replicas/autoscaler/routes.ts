@@ -1,0 +1,46 @@
+import * as z from 'zod'
+import { type InternalRoutes, KIB, params } from '../../cluster/api/server.ts'
+
+const amount = z.number().min(0).max(1e12)
+const answers = () => import('./answers.ts')
+
+export const AUTOSCALER_ROUTES = {
+  /** Returns this node's part of `GET /v1/scale`. */
+  'GET /internal/own-scale': {
+    rights: ['socket', 'ring'],
+    isCommand: false, // the handler leaves out log lines
+    answer: async () => (await answers()).OwnScale,
+    hasSentences: true,
+    answerBytesMax: 128 * KIB,
+  },
+  /** Balancers ask every 2 s while there is traffic. `withBacklog` also reads the listen queues, which takes longer. */
+  'GET /internal/usage': {
+    rights: ['socket', 'ring'],
+    isCommand: false,
+    query: z.object({ service: params.text, withBacklog: params.flag }),
+    answer: async () => (await answers()).ReplicaUsage,
+  },
+  /** Tells a balancer one second of the sender's traffic in the pools with `scale`. */
+  'POST /internal/counts': {
+    rights: ['socket', 'ring'],
+    isCommand: false,
+    body: z.object({
+      balancer: z.string(),
+      pools: z.array(
+        z.object({
+          pool: z.string(),
+          arrived: amount,
+          good: amount,
+          failed: amount,
+          inFlight: amount,
+          excess: amount,
+          queued: amount,
+          tunnels: amount,
+        }),
+      ),
+    }),
+    answer: async () => (await answers()).CountsNoted,
+    isIdempotent: true,
+    isForBalancers: true,
+  },
+} as const satisfies InternalRoutes
