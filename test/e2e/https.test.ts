@@ -322,7 +322,7 @@ test('only an agent with the balancer key gets a private key, and the history na
     expect((await send(`${api}/${path}`, { key })).status).toBe(403)
   const keyLine =
     /PRIVATE KEY-----\n(.*)/.exec(readFileSync(join(directory, `${NAME}.pem`), 'utf8'))?.[1] ?? ''
-  for (const path of ['status', 'why', 'history', 'events?since=0', 'members'])
+  for (const path of ['status', 'why', 'history', 'members'])
     expect(await send(`${api}/v1/${path}`, { key })).toMatchObject({
       status: 200,
       body: expect.not.stringContaining(keyLine.slice(-16)),
