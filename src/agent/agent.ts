@@ -1,5 +1,5 @@
 import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/tools/index.ts'
-import type { GossipBackend } from '../gossip/serf/index.ts'
+import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { Configuring } from './apply/configuring.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
@@ -13,7 +13,7 @@ interface AgentParts {
   readonly log: Log
   /** The maximum time for `stop`, in ms. Undefined if there is no limit. */
   readonly stopTimeoutMs: number | undefined
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly supervisor: Supervisor
   readonly services: HostServices
   readonly components: Components

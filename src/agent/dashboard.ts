@@ -26,7 +26,7 @@ import {
   shell,
 } from '../base/tools/index.ts'
 import type { EventLog } from '../base/event-log/index.ts'
-import type { GossipBackend } from '../gossip/serf/index.ts'
+import type { Serf } from '../gossip/serf/index.ts'
 import type { Balancing } from './balancer/balancing.ts'
 import type { AgentConfig } from '../config/index.ts'
 import { otherBalancers } from '../cluster/tags/index.ts'
@@ -102,7 +102,7 @@ export class Dashboard {
    * new long-lived keys. It does not record the creation of an operator's link, only the actions done
    * with that link.
    */
-  handlers(serf: GossipBackend, balancing: Balancing | undefined): Partial<Handlers> {
+  handlers(serf: Serf, balancing: Balancing | undefined): Partial<Handlers> {
     const keys = this.#keys
     const record = (actor: string, flags: string) =>
       this.#record({ actor, command: `dashboard ${flags}`, outcome: 'done' })
@@ -138,7 +138,7 @@ export class Dashboard {
    */
   async #places(
     role: Role,
-    serf: GossipBackend,
+    serf: Serf,
     balancing: Balancing | undefined,
   ): Promise<Pick<NewKey, 'address' | 'origin' | 'problems'>> {
     const { api, dashboard } = this.#config
@@ -215,7 +215,7 @@ async function listenForApi(api: KeyedApi, address: Address): Promise<void> {
   }
 }
 
-function notBalancerText(serf: GossipBackend): string {
+function notBalancerText(serf: Serf): string {
   const names = otherBalancers(serf).slice(0, 10).join(', ')
   const advice = names === '' ? 'This host knows none.' : `Run \`muster dashboard\` on: ${names}`
   return `Only balancers have the page, and ${serf.local().name} is not one. ${advice}`

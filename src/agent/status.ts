@@ -1,7 +1,7 @@
 import type { AgentStatus, BalancerReport, ServerReport, ServiceReport } from '../cluster/api/index.ts'
 import { formatAddress, VERSION } from '../base/tools/index.ts'
 import { memberOf } from '../balancer/pool/index.ts'
-import type { GossipBackend } from '../gossip/serf/index.ts'
+import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../host/supervisor/index.ts'
 import type { Applications } from '../replicas/applications/index.ts'
 import { EMPTY_RELEASE } from '../replicas/applications/schema.ts'
@@ -20,7 +20,7 @@ import {
 interface StatusDeps {
   readonly node: string
   readonly pid: number
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly supervisor: Supervisor
   readonly balancing: Balancing | undefined
   readonly sources: Sources

@@ -22,7 +22,7 @@ import type {
 import type { EventLog } from '../../base/event-log/index.ts'
 import { allowedIn, memberOf, toNamedServer } from '../../balancer/pool/index.ts'
 import { type LabeledServerStatus, LabelRoutes, type RoutePlan } from '../../balancer/routes/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig, CompleteBalancerSettings } from '../../config/index.ts'
 import type { ProviderSettings } from '../../balancer/providers/schema.ts'
@@ -44,7 +44,7 @@ import { haproxyProcessOf } from './haproxy-process.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly allowed: AllowedMembers
   readonly peers: Peers
   readonly state: SharedState
@@ -55,7 +55,7 @@ interface StartDeps extends Omit<Deps, 'random'> {
 
 interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly allowed: AllowedMembers
   readonly peers: Peers
   readonly eventLog: EventLog

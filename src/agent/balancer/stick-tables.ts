@@ -5,12 +5,12 @@ import type { BalancerStreams } from '../../cluster/peers/index.ts'
 import { otherBalancers } from '../../cluster/tags/index.ts'
 import type { RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type { Balancer, TableLink } from '../../balancer/haproxy/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 
 interface StickTablesDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly balancer: Pick<Balancer, 'hasSharedTables' | 'onReceipt'>
   /**
    * The streams to other balancers. Undefined if the keys are missing. Then no table is shared, and an

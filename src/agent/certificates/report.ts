@@ -6,12 +6,12 @@ import type { CertificateReport } from '../../cluster/api/index.ts'
 import { type Clock, temporaryStorageOf } from '../../base/tools/index.ts'
 import { reasonFields } from '../../operator/diagnostics/index.ts'
 import type { Balancer } from '../../balancer/haproxy/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { otherBalancers } from '../../cluster/tags/index.ts'
 
 interface ReportDeps {
   readonly clock: Clock
-  readonly serf: GossipBackend
+  readonly serf: Serf
   /**
    * True if this node can exchange certificates with other balancers. That needs a ring key and a
    * balancer key.

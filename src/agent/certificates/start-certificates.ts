@@ -3,7 +3,7 @@ import { CertificateFiles, Certificates } from '../../balancer/acme/index.ts'
 import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
 import { joinEarly } from '../../cluster/node/index.ts'
@@ -11,7 +11,7 @@ import { otherBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 
 interface CertificatesDeps extends Deps {
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly eventLog: Pick<EventLog, 'append'>
   readonly peers: PeerRequests
 }
@@ -104,6 +104,6 @@ export function keepCertificates(
   scope.run(signal => certificates.run(updateHaproxy, signal))
 }
 
-function isAlone(serf: GossipBackend): boolean {
+function isAlone(serf: Serf): boolean {
   return serf.members().filter(({ status }) => status === 'alive').length < 2
 }

@@ -4,7 +4,7 @@ import { componentLog, messageOf, MusterError } from '../../base/tools/index.ts'
 import type { Call } from '../../cluster/peers/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
 import { toSentence } from '../../operator/diagnostics/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type AddressProblem,
   GOSSIP_CLAIM_EVERY_MS,
@@ -115,7 +115,7 @@ export async function shareAddresses(
 const CONNECTIONS_BREAK =
   'connections to the shared address are still open, and end with this balancer; balancer.failover.drain and stop_timeout limit the wait'
 
-function balancerStatesOf(serf: GossipBackend): Map<string, 'alive' | 'failed' | 'left'> {
+function balancerStatesOf(serf: Serf): Map<string, 'alive' | 'failed' | 'left'> {
   const self = serf.local().name
   const balancers = serf.members().filter(({ name, tags }) => name !== self && isBalancer(tags))
   return new Map(

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import type { BalancerStatus, ServerStatus } from '../../balancer/haproxy/index.ts'
 import { Scope, silentLog } from '../../base/tools/index.ts'
-import type { GossipBackend, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
+import type { Serf, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { historyOf } from './event-log-api.ts'
@@ -50,7 +50,7 @@ function ringOf(...members: SerfMember[]) {
       return () => undefined
     },
   }
-  return { serf: engine as unknown as GossipBackend, tell: (event: SerfEvent) => tell(event) }
+  return { serf: engine as unknown as Serf, tell: (event: SerfEvent) => tell(event) }
 }
 
 /** Pool web with one server. */

@@ -22,12 +22,7 @@ import {
 } from '../../base/event-log/index.ts'
 import type { DetectionChange, Reason } from '../../balancer/pool/index.ts'
 import type { BalancerStatus, CheckChange, ServerStatus } from '../../balancer/haproxy/index.ts'
-import {
-  type GossipBackend,
-  isMemberEvent,
-  type SerfEvent,
-  type SerfMember,
-} from '../../gossip/serf/index.ts'
+import { type Serf, isMemberEvent, type SerfEvent, type SerfMember } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 
 interface WriterDeps {
@@ -98,7 +93,7 @@ export class EventLogWriter {
   }
 
   /** Records that the agent has started and joined. From now on, also records every change of a member. */
-  followMembers(serf: GossipBackend, scope: Scope): void {
+  followMembers(serf: Serf, scope: Scope): void {
     this.#node = serf.local().name
     const isEndMissing = this.eventLog.lastAgentEvent?.event === 'started'
     const reason = 'the previous agent was killed, or the host went down'

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test, vi } from 'vitest'
 import type * as z from 'zod'
 import { type Log, seededRandom, systemClock } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type ServiceSpec,
   specOf,
@@ -65,7 +65,7 @@ const log: Log = {
   child: () => log,
 }
 
-function fakeRing(): { serf: GossipBackend; peers: PeerQueries } {
+function fakeRing(): { serf: Serf; peers: PeerQueries } {
   const local = { name: 'web-1', ip: '127.0.0.1', port: 7946, status: 'alive', tags: {} }
   const answerTo = (call: { name: string }, { phase }: { phase?: string }) => {
     if (call === POOL_CALL)

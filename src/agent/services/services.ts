@@ -4,7 +4,7 @@ import { NotFoundError, type PlanReport, type RolloutReport } from '../../cluste
 import { componentLog, type Deps, messageOf, type Scope, shell, sleep } from '../../base/tools/index.ts'
 import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
   replicaNumber,
@@ -108,8 +108,8 @@ async function stopOrKill(
 }
 
 interface HostServicesDeps extends Omit<Deps, 'random'> {
-  readonly serf: GossipBackend
-  readonly allowed: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Serf
+  readonly allowed: Pick<Serf, 'members' | 'local'>
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags

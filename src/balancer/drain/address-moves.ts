@@ -10,7 +10,7 @@ import {
 import { messageOf } from '../../base/tools/index.ts'
 import { otherBalancers } from '../../cluster/tags/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { type MoveRefusal, MoveRefusedError, type SharedAddresses } from '../vip/index.ts'
 import { addressSentence } from '../vip/sentences.ts'
 
@@ -24,7 +24,7 @@ const BALANCERS_ASKED_MAX = 4
  * Asks balancers for the shared addresses.
  * @throws NotFoundError if no balancer has returned an address, and at least one has not answered
  */
-export async function askForAddresses(serf: GossipBackend, peers: Peers): Promise<AddressList> {
+export async function askForAddresses(serf: Serf, peers: Peers): Promise<AddressList> {
   const failures: string[] = []
   const asking = otherBalancers(serf)
     .slice(0, BALANCERS_ASKED_MAX)

@@ -23,7 +23,7 @@ import {
 } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
@@ -43,7 +43,7 @@ import type { ServerCounts } from './sentences.ts'
 interface BalancerDrainsDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Peers
   readonly state: SharedState
   readonly eventLog?: Pick<EventLog, 'append'>

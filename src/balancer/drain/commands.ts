@@ -6,7 +6,7 @@ import { type Handlers, RefusedError } from '../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, shell } from '../../base/tools/index.ts'
 import type { Peers } from '../../cluster/peers/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'
 import { askForAddresses, moveAddress } from './address-moves.ts'
 import { type AddressesForDrains, findMoveRefusal, moveRefusalText } from './held-addresses.ts'
@@ -55,7 +55,7 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
 }
 
 interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'eventLog'> {
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly peers: Peers
   /** Undefined if this node is not a balancer. */
   readonly addresses: SharedAddresses | undefined

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/tools/index.ts'
 import { isBalancer } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { type Drains, type DrainTarget, nameOf } from './drains.ts'
 
 /**
@@ -12,7 +12,7 @@ const GONE_MS = 3_600_000
 
 interface ExpiryDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 

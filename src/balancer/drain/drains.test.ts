@@ -16,13 +16,7 @@ import {
   systemClock,
   systemRandom,
 } from '../../base/tools/index.ts'
-import type {
-  GossipBackend,
-  QueryAnswer,
-  QueryEvent,
-  SerfEvent,
-  SerfMember,
-} from '../../gossip/serf/index.ts'
+import type { Serf, QueryAnswer, QueryEvent, SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { BalancerDrains } from './balancer-drains.ts'
 import type { AddressStatus, MoveRefusal } from '../vip/index.ts'
@@ -87,7 +81,7 @@ class FakeRing {
     return { ...deps, state }
   }
 
-  #engine(self: string): GossipBackend {
+  #engine(self: string): Serf {
     const member = (name: string, role: string) => ({
       name,
       ip: `10.0.0.${name.slice(-1)}`,
@@ -109,12 +103,12 @@ class FakeRing {
         this.#listeners.push(listener)
         return () => this.#listeners.splice(this.#listeners.indexOf(listener), 1)
       },
-      query: async (params: Parameters<GossipBackend['query']>[0]) => this.#ask(params),
+      query: async (params: Parameters<Serf['query']>[0]) => this.#ask(params),
     }
-    return engine as unknown as GossipBackend & { members(): SerfMember[] }
+    return engine as unknown as Serf & { members(): SerfMember[] }
   }
 
-  async *#ask(params: Parameters<GossipBackend['query']>[0]): AsyncIterable<QueryAnswer> {
+  async *#ask(params: Parameters<Serf['query']>[0]): AsyncIterable<QueryAnswer> {
     this.queries++
     if (this.queries <= this.lostQueries) return
     const asked = this.names.filter(

@@ -3,7 +3,7 @@ import { formatAddress } from '../../base/tools/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
 import { type DrainRecord, isServerName, type NamedServer, recordNamesOf } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 
 /** A server in one pool or, if `pool` is undefined, in all pools. */
@@ -37,9 +37,9 @@ type StoredDrain = z.output<typeof StoredDrain>
 /** The operators' drains of the whole ring. They are a table of the shared state, so each node has all of them. */
 export class Drains {
   readonly #table: Table<StoredDrain>
-  readonly #serf: Pick<GossipBackend, 'local'>
+  readonly #serf: Pick<Serf, 'local'>
 
-  constructor(deps: { readonly state: SharedState; readonly serf: Pick<GossipBackend, 'local'> }) {
+  constructor(deps: { readonly state: SharedState; readonly serf: Pick<Serf, 'local'> }) {
     this.#table = deps.state.table('drain', StoredDrain)
     this.#serf = deps.serf
   }

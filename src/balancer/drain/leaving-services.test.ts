@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 import { LeavingServices } from './leaving-services.ts'
 
@@ -27,7 +27,7 @@ async function waitForBudget(...answers: Readonly<Record<string, string | undefi
   const serf = {
     local: () => ({ name: 'web-1', ip: '10.0.0.5' }),
     members: () => [member('lb-2'), member('lb-1')],
-  } as unknown as GossipBackend
+  } as unknown as Serf
   const waited: string[] = []
   const eventLog = { append: ({ what }: { what?: string }) => void waited.push(what ?? '') }
   const deps = { clock: systemClock, log: silentLog, serf, eventLog, drainsEndAtMs: () => undefined }

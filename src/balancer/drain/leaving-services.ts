@@ -9,7 +9,7 @@ import {
   sumOf,
 } from '../../base/tools/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
   gracefulStopOf,
@@ -66,7 +66,7 @@ const BUDGET_TRIES_MAX = 3
 interface LeavingDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly peers: PeerQueries
   readonly supervisor: Pick<Supervisor, 'services'>
   readonly tags: Pick<NodeTags, 'drain' | 'undrain' | 'isDraining' | 'withdraw'>

@@ -11,7 +11,7 @@ import type { OwnDrain } from './answers.ts'
 import { type Clock, formatCount, JobQueue, quote, shell } from '../../base/tools/index.ts'
 import { type DrainRecord, isServerName, resolveServer } from '../pool/index.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
-import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import {
   balancersIn,
   namedServers,
@@ -32,7 +32,7 @@ export type DrainRequest = RequestOf<'POST /v1/drain'>
 
 interface OperatorDrainsDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Peers
   readonly state: SharedState
 }

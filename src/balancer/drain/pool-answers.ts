@@ -1,7 +1,7 @@
 import { type Clock, formatAddress } from '../../base/tools/index.ts'
 import type { BalancerStatus, CountRequests, LongSessions, ServerStatus } from '../haproxy/index.ts'
 import { memberOf, type NamedServer } from '../pool/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { unreadyPoolsIn } from '../../cluster/tags/index.ts'
 import type { LastServerUse, PoolAnswer, PoolRequest } from './queries.ts'
 import { type PoolNeighbour, DisruptionBudget } from './disruption-budget.ts'
@@ -37,7 +37,7 @@ const GRACE_PERIOD_MS_MIN = 1_000
 export class PoolAnswers {
   readonly #balancer: BalancerForDrains
   readonly #isAvailable: (server: NamedServerStatus) => boolean
-  readonly #deps: { readonly clock: Clock; readonly serf: Pick<GossipBackend, 'members'> }
+  readonly #deps: { readonly clock: Clock; readonly serf: Pick<Serf, 'members'> }
   readonly #budget = new DisruptionBudget()
   #isStopping = false
 
@@ -45,7 +45,7 @@ export class PoolAnswers {
   constructor(
     balancer: BalancerForDrains,
     isAvailable: (server: NamedServerStatus) => boolean,
-    deps: { readonly clock: Clock; readonly serf: Pick<GossipBackend, 'members'> },
+    deps: { readonly clock: Clock; readonly serf: Pick<Serf, 'members'> },
   ) {
     this.#balancer = balancer
     this.#isAvailable = isAvailable

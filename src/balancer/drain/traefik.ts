@@ -1,7 +1,7 @@
 import { type Address, type Clock, sleep } from '../../base/tools/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { traefikAgentsIn } from '../../cluster/tags/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { TRAEFIK_CALL } from './queries.ts'
 
 /** The pause between two queries about Traefik. Traefik itself polls at most once a second. */
@@ -15,11 +15,7 @@ const POLL_MS = 500
 export async function waitForTraefik(
   server: Address,
   untilMs: number,
-  {
-    serf,
-    peers,
-    clock,
-  }: { readonly serf: GossipBackend; readonly peers: PeerQueries; readonly clock: Clock },
+  { serf, peers, clock }: { readonly serf: Serf; readonly peers: PeerQueries; readonly clock: Clock },
   signal: AbortSignal,
 ): Promise<string[]> {
   const confirmed = new Set<string>()

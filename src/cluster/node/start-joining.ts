@@ -1,10 +1,10 @@
 import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
 import { type Joinable, keepDiscovering, keepJoined, ringView } from '../../gossip/joining/index.ts'
 
 interface JoiningDeps extends Deps {
-  readonly serf: GossipBackend
+  readonly serf: Serf
   /** Resolves when this node's tags are ready to be announced. The node joins only after that. */
   readonly whenReady: (signal: AbortSignal) => Promise<void>
   readonly onJoined: () => void

@@ -9,7 +9,7 @@ import {
   messageOf,
   type Scope,
 } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from '../node/schema.ts'
 import { type PeerQueries, peerQueries } from './queries.ts'
 import { type PeerRequests, peerRequests } from './requests.ts'
@@ -20,7 +20,7 @@ const ASKED_AT_ONE_IP_MAX = 32
 interface PeersDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Serf
   /** Undefined if gossip is not encrypted. */
   readonly ring: RingKeys | undefined
   readonly routes: RouteTable

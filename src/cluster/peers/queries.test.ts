@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import * as z from 'zod'
 import { silentLog } from '../../base/tools/index.ts'
-import type { GossipBackend, QueryAnswer } from '../../gossip/serf/index.ts'
+import type { Serf, QueryAnswer } from '../../gossip/serf/index.ts'
 import { type Call, isOwnQuery, peerQueries } from './queries.ts'
 
 const CALL: Call<{ pool: string }, number> = {
@@ -11,7 +11,7 @@ const CALL: Call<{ pool: string }, number> = {
   timeoutMs: 1_000,
 }
 
-type Query = Parameters<GossipBackend['query']>[0]
+type Query = Parameters<Serf['query']>[0]
 
 /** Returns the peers of a node whose queries get these texts as answers, and never reach their time limit. */
 function ringWith(answers: Record<string, string>) {
@@ -26,7 +26,7 @@ function ringWith(answers: Record<string, string>) {
     return respond()
   }
   const members = () => ['a', 'b'].map(name => ({ name, status: 'alive', tags: { role: 'balancer' } }))
-  const serf = { query, members, local: () => ({ name: 'self' }) } as unknown as GossipBackend
+  const serf = { query, members, local: () => ({ name: 'self' }) } as unknown as Serf
   return { sent, peers: peerQueries({ serf, log: silentLog }) }
 }
 

@@ -5,7 +5,7 @@
  */
 import type * as z from 'zod'
 import { type Log, messageOf } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { balancersIn } from '../tags/index.ts'
 import { BALANCER_ROLE } from '../tags/tags.ts'
 
@@ -65,13 +65,7 @@ export interface PeerQueries {
 }
 
 /** Asks and answers through the Serf queries of `serf`. */
-export function peerQueries({
-  serf,
-  log,
-}: {
-  readonly serf: GossipBackend
-  readonly log: Log
-}): PeerQueries {
+export function peerQueries({ serf, log }: { readonly serf: Serf; readonly log: Log }): PeerQueries {
   return {
     async askBalancers(call, request) {
       const answers = new Map<string, z.output<typeof call.answer>>()
@@ -128,10 +122,10 @@ export function isOwnQuery(event: { readonly kind: string; readonly name?: strin
  * @param expected returns the members to wait for. The wait ends early when all of them have answered
  */
 async function ask<Request, Answer>(
-  serf: GossipBackend,
+  serf: Serf,
   { name, timeoutMs, ...schemas }: Call<Request, Answer>,
   request: Request,
-  filters: NonNullable<Parameters<GossipBackend['query']>[0]['filters']>,
+  filters: NonNullable<Parameters<Serf['query']>[0]['filters']>,
   expected: () => readonly string[],
   onAnswer: OnAnswer<Answer>,
 ): Promise<void> {

@@ -7,7 +7,7 @@ import {
   shuffle,
   TickTimer,
 } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { stateDigestIn } from '../tags/tags.ts'
 
 /**
@@ -28,7 +28,7 @@ const FORMER_DIGESTS_MAX = 16
 export interface AntiEntropyDeps {
   readonly clock: Clock
   readonly random: Random
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   /** Returns the digest of this node's map. */
   readonly digest: () => string
   /** Sets this node's tag. An empty digest removes the tag. */

@@ -11,7 +11,7 @@ import {
   type Scope,
   type StateFile,
 } from '../../base/tools/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { collectReplies, type PeerRequests } from '../peers/index.ts'
 import { stateTags, type Tags } from '../tags/tags.ts'
 import { AntiEntropy } from './anti-entropy.ts'
@@ -30,7 +30,7 @@ interface StateDeps {
   readonly clock: Clock
   readonly random: Random
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange'>
+  readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach' | 'canAsk'>
   readonly tags: { setScaleTags(part: string, tags: Tags): void }
   /** Undefined without a ring key. */

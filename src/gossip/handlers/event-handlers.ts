@@ -12,7 +12,7 @@ import {
 } from '../../base/tools/index.ts'
 import {
   coalesceEvents,
-  type GossipBackend,
+  type Serf,
   type HandledEvent,
   matchesFilter,
   type SerfEvent,
@@ -221,7 +221,7 @@ const EARLY_EVENTS_MAX = 4096
  * This node's own join is the first event, as in Serf.
  * @returns a function that ends the collection and returns the events
  */
-export function collectEarlyEvents(serf: GossipBackend): () => SerfEvent[] {
+export function collectEarlyEvents(serf: Serf): () => SerfEvent[] {
   const events: SerfEvent[] = [{ kind: 'member-join', members: [serf.local()] }]
   const stop = serf.onEvent(event => {
     if (events.length < EARLY_EVENTS_MAX) events.push(event)
@@ -241,7 +241,7 @@ export function collectEarlyEvents(serf: GossipBackend): () => SerfEvent[] {
  */
 export function startHandlers(
   config: { readonly event_handlers: readonly string[]; readonly node: { readonly name: string } },
-  deps: { clock: Clock; log: Log; serf: GossipBackend; isHidden: (event: SerfEvent) => boolean },
+  deps: { clock: Clock; log: Log; serf: Serf; isHidden: (event: SerfEvent) => boolean },
   scope: Scope,
   early: readonly SerfEvent[] = [],
 ): EventHandlers {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { Listeners, Scope, silentLog } from '../../base/tools/index.ts'
-import type { GossipBackend, MemberEventKind, SerfEvent, SerfMember } from '../serf/index.ts'
+import type { Serf, MemberEventKind, SerfEvent, SerfMember } from '../serf/index.ts'
 import { startHandlers } from './event-handlers.ts'
 
 /**
@@ -16,8 +16,8 @@ function startWriting(scope: Scope) {
   onTestFinished(() => rmSync(directory, { recursive: true }))
   const clock = new VirtualClock()
   const events = new Listeners<SerfEvent>('events', silentLog)
-  const onEvent: GossipBackend['onEvent'] = listener => events.add(listener)
-  const serf = { tags: () => ({}), onEvent } as unknown as GossipBackend
+  const onEvent: Serf['onEvent'] = listener => events.add(listener)
+  const serf = { tags: () => ({}), onEvent } as unknown as Serf
   const script = `while read name rest; do echo "$SERF_EVENT $name" >> ${directory}/out; done`
   const config = { event_handlers: [script], node: { name: 'self' } }
   const handlers = startHandlers(config, { clock, log: silentLog, serf, isHidden: () => false }, scope)

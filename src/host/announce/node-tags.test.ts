@@ -1,11 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Log, silentLog } from '../../base/tools/index.ts'
-import {
-  decodeTags,
-  type GossipBackend,
-  encodeTags,
-  TagsTooLargeError,
-} from '../../gossip/serf/index.ts'
+import { decodeTags, type Serf, encodeTags, TagsTooLargeError } from '../../gossip/serf/index.ts'
 import { makeServiceSpec, type ServiceStatus } from '../supervisor/index.ts'
 import { readEndpoints } from '../../cluster/tags/endpoints.ts'
 import { assertTagsFit, NodeTags } from './node-tags.ts'
@@ -46,7 +41,7 @@ test('a node announces its tags only after a change, and users cannot set the ta
     members: () => [],
     local: () => ({ name: 'web-1' }),
     setTags,
-  } as unknown as GossipBackend
+  } as unknown as Serf
   const tags = tagsWith('ready')
   tags.follow(serf, tags.all())
   await tags.set({ dc: 'x', 'pool.web': '1' })

@@ -1,11 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { groupBy, type Log, messageOf } from '../../base/tools/index.ts'
-import {
-  encodeTags,
-  type GossipBackend,
-  TAGS_BYTES_MAX,
-  TagsTooLargeError,
-} from '../../gossip/serf/index.ts'
+import { encodeTags, type Serf, TAGS_BYTES_MAX, TagsTooLargeError } from '../../gossip/serf/index.ts'
 import {
   type ServiceEndpoint,
   type ServiceSpec,
@@ -65,7 +60,7 @@ export class NodeTags {
   /** The tags about replicas, grouped by the part of the agent that has set them with `setScaleTags`. */
   readonly #scaleTags = new Map<string, Tags>()
   #announcedScaleJson = '{}'
-  #serf: GossipBackend | undefined
+  #serf: Serf | undefined
   #announcedJson = ''
   #hasWarned = false
   #hasWarnedOfScale = false
@@ -110,7 +105,7 @@ export class NodeTags {
   }
 
   /** Starts to announce changes. @param firstTags the tags in the node's first alive message */
-  follow(serf: GossipBackend, firstTags: Tags): void {
+  follow(serf: Serf, firstTags: Tags): void {
     this.#serf = serf
     this.#announcedJson = JSON.stringify(firstTags)
     void this.announce()

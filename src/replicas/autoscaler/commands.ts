@@ -7,14 +7,14 @@ import { hintFor, messageOf, quote, say, shell } from '../../base/tools/index.ts
 import { poolsIn } from '../../cluster/tags/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { Overrides } from './overrides.ts'
 import type { Overview } from './overview.ts'
 import type { Replicas } from './replicas.ts'
 
 interface NameDeps {
-  readonly serf: Pick<GossipBackend, 'members'>
+  readonly serf: Pick<Serf, 'members'>
   readonly supervisor: Pick<Supervisor, 'services'>
 }
 

@@ -4,7 +4,7 @@ import { peerOf } from '../../cluster/tags/index.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
 import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { ServiceSpec } from '../../host/supervisor/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
  * When `scale` is removed from a service or pool on this node, the node watches the other members for
@@ -14,7 +14,7 @@ const REMOVAL_MS = 60_000
 
 interface OverridesDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly state: SharedState
 }
 

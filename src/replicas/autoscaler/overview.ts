@@ -1,12 +1,12 @@
 import type { Demand, OwnScale } from './answers.ts'
 import { peerOf } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Overrides } from './overrides.ts'
 import { type Replicas, type ReplicaSources, replicasIn } from './replicas.ts'
 
 interface OverviewDeps {
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly overrides: Pick<Overrides, 'get'>
   /** Undefined if this node is no balancer. */

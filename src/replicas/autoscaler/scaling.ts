@@ -9,7 +9,7 @@ import {
   type Sample,
   type ServerSample,
 } from '../../balancer/metrics/index.ts'
-import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 import type { Demand } from './answers.ts'
 import type { Overrides } from './overrides.ts'
 import { ownCountsOf, type PoolCounts } from './own-counts.ts'
@@ -21,7 +21,7 @@ import type { ScalingAlert } from './sentences.ts'
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly overrides: Pick<Overrides, 'get'>

@@ -3,12 +3,12 @@ import { messageOf } from '../../base/tools/index.ts'
 import { applicationOf, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Scheduler } from '../scheduler/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceSpec, Supervisor } from '../../host/supervisor/index.ts'
 import { type Rollout, toSentence } from './sentences.ts'
 
 interface RestartsDeps {
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   readonly supervisor: Supervisor
   readonly scheduler: Pick<Scheduler, 'localReplicasOf'>
 }

@@ -1,7 +1,7 @@
 import type { RolloutReport } from '../../cluster/api/index.ts'
 import type { Clock } from '../../base/tools/index.ts'
 import type { DrainAlert } from '../../balancer/drain/sentences.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 import { type DrainCourse, POOL_CALL } from '../../balancer/drain/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
@@ -11,7 +11,7 @@ import { type Rollout, toSentence } from './sentences.ts'
 const STARTUP_MS = 2_000
 
 interface RolloutDeps {
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly peers: PeerQueries
   readonly clock: Clock
   /** The service's instances: the outdated one, its successor, or both. */

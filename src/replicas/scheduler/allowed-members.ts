@@ -3,9 +3,9 @@ import { networkTest } from '../../base/tools/index.ts'
 import { networks } from '../../base/tools/schema.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
 import { balancersIn, localReplicasIn, withoutServices } from '../../cluster/tags/index.ts'
-import type { GossipBackend, SerfMember } from '../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 
-type Ring = Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+type Ring = Pick<Serf, 'members' | 'local' | 'onChange'>
 
 /** The networks are one text with commas, because that is the shortest form in an entry. */
 const NetworkList = z.string().refine(text => networks.safeParse(split(text)).success)

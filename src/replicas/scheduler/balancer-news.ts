@@ -4,7 +4,7 @@ import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
 import { downTags, localReplicasIn } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { isListed, memberOf, type Source } from '../../balancer/pool/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { serversInTraffic } from './in-traffic.ts'
 import { outlierEntry } from './outliers.ts'
 
@@ -21,7 +21,7 @@ interface Server {
 }
 
 interface NewsDeps {
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly pools: () => Pools
   readonly hasOutliers: () => boolean

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import { InTraffic, serversInTraffic } from './in-traffic.ts'
 
 /** The host `a` in a ring with these balancers. Each has its servers' states by name, or is silent. */
@@ -21,7 +21,7 @@ function hostWith(balancers: Record<string, Record<string, string> | 'silent'>) 
   })
   const inTraffic = new InTraffic({
     clock: { nowMs: () => time.nowMs },
-    serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as GossipBackend,
+    serf: { members: () => members, local: () => ({ name: 'a' }) } as unknown as Serf,
     peers: { askEach: async () => ({ answers: new Map(answers) as never, failures: new Map() }) },
   })
   return { time, countOf: async (host: string) => (await inTraffic.ask('web'))(host) }

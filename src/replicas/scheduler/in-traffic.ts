@@ -8,7 +8,7 @@ import { type Clock, groupBy } from '../../base/tools/index.ts'
 import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import { memberOf } from '../../balancer/pool/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 
 /**
  * If a balancer does not answer, a drain waits for it at most this long. A drain waits equally long for
@@ -29,7 +29,7 @@ export function serversInTraffic(
 
 interface InTrafficDeps {
   readonly clock: Pick<Clock, 'nowMs'>
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'askEach'>
 }
 

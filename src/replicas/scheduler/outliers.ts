@@ -5,7 +5,7 @@ import type { OutlierOpinion } from './answers.ts'
 import { type Clock, type Scope, sleep } from '../../base/tools/index.ts'
 import { balancersIn, balancerViewIn } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus, Supervisor } from '../../host/supervisor/index.ts'
 
 /** Returns the entry of the tag `muster.down` for a server whose fault is confirmed. */
@@ -15,7 +15,7 @@ export function outlierEntry(host: string, port: number): string {
 
 interface OutlierDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Pick<PeerRequests, 'askEach'>
   readonly supervisor: Pick<Supervisor, 'services' | 'replace' | 'answersReadyProbe'>
 }

@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../lab/simulator/virtual-clock.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 import { ReplicaStates } from './replica-states.ts'
 
@@ -17,7 +17,7 @@ function readyReplica() {
     serf: {
       members: () => [{ name: 'lb', status: 'alive', tags: { role: 'balancer' } }],
       local: () => ({ name: 'a' }),
-    } as unknown as GossipBackend,
+    } as unknown as Serf,
     peers: { askBalancers: async () => answers } as unknown as PeerQueries,
     onChange: () => {},
   })

@@ -3,7 +3,7 @@ import { balancersIn } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { POOL_CALL, type PoolAnswer } from '../../balancer/drain/index.ts'
 import type { Replica } from '../placement/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../host/supervisor/index.ts'
 
 /** A replica counts as failed after this many short runs in a row. Then another host should try. */
@@ -22,7 +22,7 @@ const ASK_PAUSE_MS_MAX = 2_000
 
 interface StatesDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: PeerQueries
   readonly onChange: () => void
 }

@@ -5,7 +5,7 @@ import type { Drains } from '../../balancer/drain/index.ts'
 import type { BalancerAnnouncement, Peer, LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import type { Applications } from '../applications/index.ts'
 import type { OwnService, Replica } from '../placement/index.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import {
   replicaNumber,
   type ServiceSpec,
@@ -22,7 +22,7 @@ export type Template = ServiceSpec & { readonly scale: NonNullable<ServiceSpec['
 interface ServiceDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: PeerQueries
   readonly supervisor: Supervisor
   readonly tags: NodeTags

@@ -32,7 +32,7 @@ import {
 } from '../placement/index.ts'
 import { emptyLocalReplicas, type Peer, type LocalReplicas } from '../../cluster/tags/local-replicas.ts'
 import { isPoolName } from '../../cluster/tags/tags.ts'
-import type { GossipBackend } from '../../gossip/serf/index.ts'
+import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor, Urgency } from '../../host/supervisor/index.ts'
 import type { Applications } from '../applications/index.ts'
 import { InTraffic } from './in-traffic.ts'
@@ -44,7 +44,7 @@ import { toSentence } from './sentences.ts'
 interface SchedulerDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local' | 'onChange'>
+  readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
   readonly peers: Peers
   readonly state: SharedState
   readonly supervisor: Supervisor

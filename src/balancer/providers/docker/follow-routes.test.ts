@@ -5,7 +5,7 @@ import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../../test/support/index.ts'
 import { Listeners, Scope, silentLog, StateFile } from '../../../base/tools/index.ts'
 import { RouteClaims, SavedRoutes } from '../../routes/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import { DockerProvider } from './docker-provider.ts'
 import { followRoutes } from './follow-routes.ts'
 import { OtherHosts } from './other-hosts.ts'
@@ -19,7 +19,7 @@ test('a balancer asks a member for its routes only once it uses labels, and name
     members: () => members,
     local: () => ({ name: 'lb' }),
     onChange: () => () => undefined,
-  } as unknown as GossipBackend
+  } as unknown as Serf
   const routes = new RouteClaims(new StateFile(join(directory, 'routes.json'), SavedRoutes), silentLog)
   const others = new OtherHosts(serf, join(directory, 'containers.json'), silentLog)
   const settingsChanges = new Listeners('settings', silentLog)

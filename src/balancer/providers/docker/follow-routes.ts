@@ -1,7 +1,7 @@
 import type { AnswerOf } from '../../../cluster/api/index.ts'
 import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../../base/tools/index.ts'
 import { HostContainers } from '../../routes/index.ts'
-import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 import type { ContainerWatcher } from './container-watcher.ts'
 import type { DockerProvider } from './docker-provider.ts'
@@ -16,7 +16,7 @@ const UNKNOWN_MS_MAX = 60_000
 interface FollowDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange'>
+  readonly serf: Pick<Serf, 'local' | 'members' | 'onChange'>
   /** True while a frontend's default pool answers 404, because it has never had a server. */
   readonly hasUnusedPool: () => boolean
   readonly configuring: { applyAgain(actor: string, what: string): Promise<void> }
@@ -83,7 +83,7 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
  */
 export function routeAlerts(
   containers: ContainerWatcher | undefined,
-  serf: Pick<GossipBackend, 'local' | 'members'>,
+  serf: Pick<Serf, 'local' | 'members'>,
   hasRingKey: boolean,
 ): ProviderAlert[] {
   const hasRoutes = (containers?.routes()?.length ?? 0) > 0

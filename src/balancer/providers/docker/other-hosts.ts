@@ -3,14 +3,14 @@ import { Listeners, type Log, messageOf, StateFile } from '../../../base/tools/i
 import { isServerAddress } from '../../../cluster/tags/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { HostContainers, type MemberContainers } from '../../routes/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
 
 const Saved = z.array(z.tuple([z.string(), HostContainers]))
 
 /** Stores the containers with labels that each other member has last reported to this balancer. */
 export class OtherHosts {
-  readonly #serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly #serf: Pick<Serf, 'local' | 'members'>
   readonly #file: StateFile<z.output<typeof Saved>>
   readonly #log: Log
   readonly #changes: Listeners
@@ -18,7 +18,7 @@ export class OtherHosts {
   /** Maps a member's name to the reason why this balancer cannot ask it for its containers. */
   readonly #problems = new Map<string, ProviderAlert>()
 
-  constructor(serf: Pick<GossipBackend, 'local' | 'members'>, path: string, log: Log) {
+  constructor(serf: Pick<Serf, 'local' | 'members'>, path: string, log: Log) {
     this.#serf = serf
     this.#file = new StateFile(path, Saved)
     this.#log = log

@@ -4,7 +4,7 @@ import type { BalancerSettings, PassCause } from '../../haproxy/index.ts'
 import type { Memberlist } from '../../../gossip/memberlist/index.ts'
 import { memberOf, type NamedServer } from '../../pool/index.ts'
 import {
-  type GossipBackend,
+  type Serf,
   isMemberEvent,
   type SerfEvent,
   type SerfMember,
@@ -17,7 +17,7 @@ import { livenessOf, type LoopbackOf, ServerView } from './servers.ts'
 interface GossipDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'local' | 'members' | 'onChange' | 'onEvent'>
+  readonly serf: Pick<Serf, 'local' | 'members' | 'onChange' | 'onEvent'>
   readonly memberlist: Pick<Memberlist, 'ping' | 'keyring'>
   readonly loopbackOf?: LoopbackOf
   /** Returns the sequence number of each service's last complete deploy, and reports its changes. */

@@ -3,7 +3,7 @@ import { type Address, type Clock, formatAddress, groupBy } from '../../../base/
 import { poolsIn } from '../../../cluster/tags/index.ts'
 import { isPoolName } from '../../../cluster/tags/tags.ts'
 import type { WantedServer } from '../../pool/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ServerList } from '../provider.ts'
 import { chooseServers, type DrainOf, toDocument } from './document.ts'
 
@@ -18,7 +18,7 @@ const ABSENT_MS = 30_000
 
 interface FeedDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'state'>
+  readonly serf: Pick<Serf, 'members' | 'state'>
   readonly members: { list(): ServerList }
   readonly drainOf: DrainOf
   readonly checks: Readonly<Record<string, string>>

@@ -1,5 +1,5 @@
 import type { Deps } from '../../../base/tools/index.ts'
-import type { GossipBackend } from '../../serf/index.ts'
+import type { Serf } from '../../serf/index.ts'
 import type { Joinable } from '../joiner.ts'
 import type { MulticastConfig } from './drivers/multicast.ts'
 
@@ -15,7 +15,7 @@ interface DiscoveryConfig extends MulticastConfig {
  */
 export async function keepDiscovering(
   config: DiscoveryConfig,
-  deps: Deps & { readonly serf: Pick<GossipBackend, 'local'> },
+  deps: Deps & { readonly serf: Pick<Serf, 'local'> },
   joinable: Joinable,
   onJoined: () => void,
   signal: AbortSignal,

@@ -4,14 +4,14 @@ import type { BalancerView } from '../answers.ts'
 import { type Clock, say } from '../../../base/tools/index.ts'
 import { balancersIn, isBalancer, otherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import { mayKeep } from '../why/other-agents.ts'
 import { statusOf } from './impact.ts'
 import type { Notified } from './notifier.ts'
 import { type NamedImpact, summaryOf } from './summary.ts'
 
 interface Deps {
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
   readonly clock: Clock
 }

@@ -9,14 +9,14 @@ import {
 import type { Clock } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import { type Absence, absenceText } from './sentences.ts'
 import type { AllMetrics } from './ring-metrics.ts'
 import { type MetricQuery, OwnMetrics } from './traffic-store.ts'
 
 export interface AskDeps {
   readonly clock: Clock
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly peers: Pick<PeerRequests, 'ask' | 'canAsk'>
 }
 

@@ -2,12 +2,12 @@ import type { HostFacts, HostServiceFacts } from '../answers.ts'
 import { backoffMs, type Clock, crowdPauseMs, sumOf } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { poolsIn, localReplicasIn, unreadyPoolsIn } from '../../../cluster/tags/index.ts'
-import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import { unreadyPool } from '../alerts/cases.ts'
 import { isWell } from '../alerts/facts.ts'
 
 interface OtherAgentsDeps {
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   readonly peers: Pick<Peers, 'canAsk' | 'askEach'>
   readonly clock: Clock
 }

@@ -11,12 +11,12 @@ import {
   sumOf,
 } from '../../../base/tools/index.ts'
 import type { SinkStatus } from '../../../host/logs/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import type { SinkAlert } from '../alerts/types/sinks.ts'
 import type { OtherAgents } from './other-agents.ts'
 
 interface Deps {
-  readonly serf: Pick<GossipBackend, 'local'>
+  readonly serf: Pick<Serf, 'local'>
   /** The last answers of other agents. Only a balancer asks them. */
   readonly others: Pick<OtherAgents, 'lastAnswers'>
   readonly clock: Clock

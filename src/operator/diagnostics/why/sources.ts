@@ -11,7 +11,7 @@ import type { BalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 import type { Overview } from '../../../replicas/autoscaler/index.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import type { ServiceStatus } from '../../../host/supervisor/index.ts'
 import type { BalancerDrains } from '../../../balancer/drain/index.ts'
 import type {
@@ -45,7 +45,7 @@ export interface BalancerSource {
 export interface Sources {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: GossipBackend
+  readonly serf: Serf
   readonly others: OtherAgents
   readonly overview: Pick<Overview, 'known' | 'ask'>
   readonly hasJoinList: boolean

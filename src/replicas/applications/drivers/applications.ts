@@ -14,7 +14,7 @@ import { type ApplicationReport, NotFoundError } from '../../../cluster/api/inde
 import type { TrialReport } from '../answers.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
 import { applicationOf, completeNumberIn, deployTags } from '../../../cluster/tags/tags.ts'
-import type { GossipBackend } from '../../../gossip/serf/index.ts'
+import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type TrialRequest } from '../application.ts'
@@ -37,7 +37,7 @@ interface ApplicationsDeps {
   readonly runDir: string
   /** The layers with which the agent has started. */
   readonly layers: Readonly<Record<string, Layer>>
-  readonly serf: Pick<GossipBackend, 'local' | 'members'>
+  readonly serf: Pick<Serf, 'local' | 'members'>
   readonly state: SharedState
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly supervisor: Pick<Supervisor, 'services'>

@@ -17,7 +17,7 @@ import type { BalancerStatus, ServerStatus } from '../../../balancer/haproxy/ind
 import type { EventLog } from '../../../base/event-log/index.ts'
 import type { PoolScale } from '../../../balancer/pool/schema.ts'
 import type { Workload } from '../../../balancer/providers/index.ts'
-import type { GossipBackend, SerfMember } from '../../../gossip/serf/index.ts'
+import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { Overrides } from '../overrides.ts'
 import type { Scaling } from '../scaling.ts'
 import type { ScalingAlert } from '../sentences.ts'
@@ -32,7 +32,7 @@ const SavedNumbers = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 interface OrchestrationDeps {
   readonly clock: Clock
   readonly log: Log
-  readonly serf: Pick<GossipBackend, 'members' | 'local'>
+  readonly serf: Pick<Serf, 'members' | 'local'>
   readonly tags: Pick<NodeTags, 'setScaleTags'>
   readonly eventLog: Pick<EventLog, 'append'>
   readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
