@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { loadConfig } from '../src/config/index.ts'
 import { systemWorld } from '../src/config/drivers/world.ts'
-import { readSite, withSecrets } from '../src/config/site.ts'
+import { readApplication, withSecrets } from '../src/config/application.ts'
 
 const KEY = Buffer.alloc(32).toString('base64')
 
@@ -19,10 +19,10 @@ test('every muster.yaml in examples is valid when it has a real key', () => {
       'encrypt: KEY',
       `encrypt: ${KEY}`,
     )
-    if (/^site:/m.test(text)) {
+    if (/^name:/m.test(text)) {
       const secrets = new Proxy({}, { get: () => 'a secret' })
-      const { site } = withSecrets(readSite([{ path, text }], {}), secrets, () => '')
-      expect(site.services.map(({ name }) => name)).toContain('web')
+      const { application } = withSecrets(readApplication([{ path, text }], {}), secrets, () => '')
+      expect(application.services.map(({ name }) => name)).toContain('web')
       continue
     }
     const world = { ...systemWorld, readText: () => text }

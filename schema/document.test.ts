@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { Document, parse } from 'yaml'
-import { readSite, withSecrets } from '../src/config/site.ts'
+import { readApplication, withSecrets } from '../src/config/application.ts'
 import { COMMON_SETTINGS, configurationDocument, schemaDocument } from './document.ts'
 
 const root = fileURLToPath(new URL('../', import.meta.url))
@@ -16,9 +16,9 @@ test('schema/muster.schema.json is what the agent checks (to renew: npx tsx scri
   expect(published).toEqual(JSON.parse(schemaDocument()))
 })
 
-test("the examples of the common settings are together a valid site's file", () => {
+test("the examples of the common settings are together a valid application's file", () => {
   const file = new Document({})
   for (const [key, example] of COMMON_SETTINGS) file.setIn(key.split('.'), parse(example))
-  const site = readSite([{ path: 'muster.yaml', text: file.toString() }], {})
-  expect(withSecrets(site, { SHOP_API_KEY: 'a-secret' }, () => '').secrets).toEqual(['a-secret'])
+  const application = readApplication([{ path: 'muster.yaml', text: file.toString() }], {})
+  expect(withSecrets(application, { SHOP_API_KEY: 'a-secret' }, () => '').secrets).toEqual(['a-secret'])
 })

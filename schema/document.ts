@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import { FileSchema } from '../src/config/schema.ts'
 import { SETTINGS, variableOf } from '../src/config/settings.ts'
-import { head, SITE_KEYS, SiteFileSchema } from '../src/config/site-file.ts'
+import { head, APPLICATION_KEYS, ApplicationFileSchema } from '../src/config/application-file.ts'
 
 /** The part of JSON Schema that is read here. */
 export interface JsonSchema {
@@ -41,10 +41,10 @@ export function configurationDocument(): string {
   const sections = Object.entries(jsonSchema().properties ?? {}).flatMap(([key, schema]) =>
     sectionOf(key, schema),
   )
-  return `${[HEAD, ...commonSection(), ...siteSection(), HOST_FILE, ...sections, ...flagSection()].join('\n')}\n`
+  return `${[HEAD, ...commonSection(), ...applicationSection(), HOST_FILE, ...sections, ...flagSection()].join('\n')}\n`
 }
 
-/** The settings that most people need: the key, an example, and its purpose. A test reads them as a site's file. */
+/** The settings that most people need: the key, an example, and its purpose. A test reads them as an application's file. */
 export const COMMON_SETTINGS = [
   ['name', 'shop', 'name the application'],
   ['hosts', '[root@203.0.113.10, root@203.0.113.11]', 'say where it runs'],
@@ -74,7 +74,7 @@ const HEAD = `# Configuration
 
 <!-- Made from the schema by \`schema/document.ts\`. To renew: npx tsx scripts/renew.ts -->
 
-There are two kinds of \`muster.yaml\`. [A site's file](#a-sites-file) is in the application's repository, and \`muster deploy\` reads it.
+There are two kinds of \`muster.yaml\`. [The application's file](#the-applications-file) is in its repository, and \`muster deploy\` reads it.
 [A host's file](#a-hosts-file) configures one agent. With \`muster deploy\`, you need not write that one.
 `
 
@@ -111,7 +111,7 @@ const TABLE_HEAD = ['| Key | Takes | Meaning |', '|---|---|---|']
 function commonSection(): string[] {
   return [
     '## The settings that most people need\n',
-    "All these can stand in a site's file. `web` and `db` are names that you choose. A dot in a key is one more level in YAML.\n",
+    "All these can stand in the application's file. `web` and `db` are names that you choose. A dot in a key is one more level in YAML.\n",
     '| Key | Example | To |',
     '|---|---|---|',
     ...COMMON_SETTINGS.map(([key, example, purpose]) => row(key, `\`${example}\``, purpose)),
@@ -119,16 +119,16 @@ function commonSection(): string[] {
   ]
 }
 
-function siteSection(): string[] {
-  const shared = Object.keys(SiteFileSchema.shape).filter(key => !(key in head.shape))
+function applicationSection(): string[] {
+  const shared = Object.keys(ApplicationFileSchema.shape).filter(key => !(key in head.shape))
   const links = shared.map(key => `[\`${key}\`](#${key})`)
   return [
-    "## A site's file\n",
+    "## The application's file\n",
     `It takes these sections of a host's file: ${links.join(', ')}.`,
     'The following keys exist only here ([deploying.md](../guides/deploying.md)).\n',
     ...TABLE_HEAD,
     ...rowsOf('', jsonSchema(head)),
-    ...rowsOf('services.<name>', jsonSchema(z.object(SITE_KEYS))),
+    ...rowsOf('services.<name>', jsonSchema(z.object(APPLICATION_KEYS))),
     '',
   ]
 }

@@ -1,4 +1,4 @@
-# A Django project with a worker and PostgreSQL. Run: SITE_SECRET_KEY=… SITE_DB_PASSWORD=… muster deploy
+# A Django project with a worker and PostgreSQL. Run: MYSITE_SECRET_KEY=… MYSITE_DB_PASSWORD=… muster deploy
 # In settings.py: ALLOWED_HOSTS = ['example.org'], SECURE_PROXY_SSL_HEADER = ('HTTP_X_FORWARDED_PROTO', 'https')
 name: mysite
 hosts:
@@ -14,8 +14,8 @@ services:
     domains: [example.org]
     assets: staticfiles # WhiteNoise needs WHITENOISE_AUTOREFRESH = True to find the files of the next release
     env: &env
-      SECRET_KEY: ${SITE_SECRET_KEY}
-      DATABASE_URL: postgres://postgres:${SITE_DB_PASSWORD}@10.0.0.2/postgres
+      SECRET_KEY: ${MYSITE_SECRET_KEY}
+      DATABASE_URL: postgres://postgres:${MYSITE_DB_PASSWORD}@10.0.0.2/postgres
   queue:
     build: *build
     command: venv/bin/celery -A mysite worker
@@ -24,6 +24,6 @@ services:
     image: postgres:17
     hosts: [203.0.113.11]
     port: 5432
-    ports: ["5432:5432"] # only the hosts of this site can connect
+    ports: ["5432:5432"] # only the hosts of this application can connect
     volumes: [data:/var/lib/postgresql/data]
-    env: { POSTGRES_PASSWORD: "${SITE_DB_PASSWORD}" }
+    env: { POSTGRES_PASSWORD: "${MYSITE_DB_PASSWORD}" }

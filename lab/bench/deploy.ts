@@ -4,7 +4,7 @@ import { appendFileSync, chmodSync, mkdirSync, readFileSync, writeFileSync } fro
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { programPath } from '../harness/programs.ts'
-import { SiteTier } from '../harness/site-tier.ts'
+import { DeployTier } from '../harness/deploy-tier.ts'
 import { TestProcess } from '../harness/test-process.ts'
 import { loadOn } from '../harness/tier.ts'
 import type { Bench } from './bench.ts'
@@ -43,21 +43,21 @@ export async function deployTable(bench: Bench): Promise<void> {
 
 /** @param prepare makes the first deploy, and returns the function for the next ones */
 async function roundsOf(
-  prepare: (site: SiteTier) => Promise<() => Promise<void>>,
+  prepare: (fleet: DeployTier) => Promise<() => Promise<void>>,
   watchS = 0,
 ): Promise<Round[]> {
-  await using site = await SiteTier.open(HOSTS)
-  const nft = (...words: string[]) => site.machines.network.exec(2, 'nft', ...words)
+  await using fleet = await DeployTier.open(HOSTS)
+  const nft = (...words: string[]) => fleet.machines.network.exec(2, 'nft', ...words)
   await nft(
     'add table inet bench { chain in { type filter hook input priority 0; tcp dport 22 counter; }; }',
   )
   const bytes = async () => Number(/bytes (\d+)/.exec(await nft('list table inet bench'))?.[1])
-  site.commit('shop', 'v0')
-  const deploy = await prepare(site)
-  await using _load = loadOn(site.tier)
+  fleet.commit('shop', 'v0')
+  const deploy = await prepare(fleet)
+  await using _load = loadOn(fleet.tier)
   const rounds: Round[] = []
   for (let round = 1; round <= ROUNDS; round++) {
-    site.commit('shop', `v${round}`)
+    fleet.commit('shop', `v${round}`)
     const [bytesBefore, startMs] = [await bytes(), performance.now()]
     await deploy()
     const seconds = (performance.now() - startMs) / 1_000 - watchS
@@ -66,10 +66,10 @@ async function roundsOf(
   return rounds
 }
 
-async function withMuster(site: SiteTier) {
-  site.configure('shop', HOSTS, { web: { ...WEB, domains: '*', env: site.env } })
+async function withMuster(fleet: DeployTier) {
+  fleet.configure('shop', HOSTS, { web: { ...WEB, domains: '*', env: fleet.env } })
   const deploy = async () => {
-    const { status, output } = await site.muster('shop', ['deploy', '--watch-for', `${WATCH_S}s`])
+    const { status, output } = await fleet.muster('shop', ['deploy', '--watch-for', `${WATCH_S}s`])
     if (status !== 0) throw new Error(output)
   }
   await deploy()
@@ -77,16 +77,16 @@ async function withMuster(site: SiteTier) {
 }
 
 /** Each host has its own `/run`, so the releases are there. The hosts fetch the commit from a shared folder. */
-async function withCapistrano(site: SiteTier) {
-  const folder = join(site.tier.directory, 'cap')
+async function withCapistrano(fleet: DeployTier) {
+  const folder = join(fleet.tier.directory, 'cap')
   const key = join(folder, 'key') // its SSH library needs another gem for Ed25519
   mkdirSync(join(folder, 'config/deploy'), { recursive: true })
   execFileSync('ssh-keygen', ['-q', '-t', 'ecdsa', '-m', 'PEM', '-N', '', '-f', key])
-  appendFileSync(join(site.tier.directory, 'key.pub'), readFileSync(`${key}.pub`))
+  appendFileSync(join(fleet.tier.directory, 'key.pub'), readFileSync(`${key}.pub`))
   const files = {
     Capfile: `require 'capistrano/setup'\nrequire 'capistrano/deploy'\nrequire 'capistrano/scm/git'\ninstall_plugin Capistrano::SCM::Git`,
     'config/deploy.rb': `set :application, 'shop'
-      set :repo_url, '${site.folderOf('shop')}'
+      set :repo_url, '${fleet.folderOf('shop')}'
       set :branch, 'HEAD'
       set :deploy_to, '/run/shop'
       set :tmp_dir, '/run'
@@ -94,7 +94,7 @@ async function withCapistrano(site: SiteTier) {
       after 'deploy:publishing', :restart do
         on(primary(:web)) { execute 'muster restart web --all-hosts' } unless ENV['FIRST']
       end`,
-    'config/deploy/production.rb': `role :web, %w[${HOSTS.map(host => site.destination(host)).join(' ')}]`,
+    'config/deploy/production.rb': `role :web, %w[${HOSTS.map(host => fleet.destination(host)).join(' ')}]`,
   }
   for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), `${text}\n`)
   const deploy = async (env: Record<string, string> = {}) => {
@@ -102,13 +102,13 @@ async function withCapistrano(site: SiteTier) {
     if ((await cap.exited) !== 0) throw new Error(cap.output)
   }
   await deploy({ FIRST: '1' })
-  for (const agent of HOSTS.map(host => site.agent(host))) {
+  for (const agent of HOSTS.map(host => fleet.agent(host))) {
     const path = join(agent.directory, 'muster.yaml')
     const config = JSON.parse(readFileSync(path, 'utf8')) as { balancer?: object }
-    const web = { ...WEB, cwd: '/run/shop/current', pool: 'web', port: 'auto', env: site.env }
+    const web = { ...WEB, cwd: '/run/shop/current', pool: 'web', port: 'auto', env: fleet.env }
     const balancer = config.balancer && { ...config.balancer, pools: { web: { domains: '*' } } }
     writeFileSync(path, JSON.stringify({ ...config, balancer, services: { web } }))
-    await site.tier.ask(agent, 'apply')
+    await fleet.tier.ask(agent, 'apply')
   }
   return deploy
 }

@@ -1,5 +1,5 @@
 /**
- * Makes pictures of the dashboard beside real agents and HAProxy: with one site and with 30, well and in trouble,
+ * Makes pictures of the dashboard beside real agents and HAProxy: with one pool and with 30, well and in trouble,
  * wide and on a phone, light and dark. Renews those in docs/. Needs root.
  *
  * `npm run picture -- [--into DIRECTORY] [--scene single|many] [--step]`. `--step` waits for Enter before the fault, and
@@ -16,15 +16,15 @@ import { Scope } from '../../src/base/tools/index.ts'
 import { openPage, type Page, startBrowser } from '../harness/browser.ts'
 import { programPath } from '../harness/programs.ts'
 import { eventually } from '../harness/wait.ts'
-import { manySites } from './many-sites.ts'
-import { oneSite } from './one-site.ts'
+import { manyPools } from './many-pools.ts'
+import { onePool } from './one-pool.ts'
 import type { Scene } from './scene.ts'
 
-const SCENES = { single: oneSite, many: manySites }
+const SCENES = { single: onePool, many: manyPools }
 const SCREENS = { wide: { width: 1400, height: 850 }, phone: { width: 390, height: 844 } }
 const IN_DOCS = {
   'single-trouble-wide-light': 'dashboard.png',
-  'many-trouble-wide-light': 'dashboard-sites.png',
+  'many-trouble-wide-light': 'dashboard-pools.png',
 }
 /** The charts show this much traffic before the fault, and a third of it after it. */
 const CALM_MS = 90_000

@@ -313,7 +313,7 @@ function define(command: Command, spec: CommandSpec): void {
   )
   command.action(async () => {
     if (spec.remote !== undefined && (await isForApplication(command.opts())))
-      return await (await import('./site/remote-commands.ts')).runRemotely(command, spec.remote)
+      return await (await import('./application/remote-commands.ts')).runRemotely(command, spec.remote)
     // If no agent answers, `run` throws the error.
     if (spec.connection === 'api')
       await (await import('./client/wait-for-agent.ts')).waitForAgent(command.opts())
@@ -334,5 +334,5 @@ async function isForApplication({ file, host, socket, rpcAddr }: OptionValues): 
   if ((file ?? host) !== undefined) return true
   if ((socket ?? rpcAddr) !== undefined) return false
   if (process.env['MUSTER_FILE'] !== undefined) return true
-  return existsSync('muster.yaml') && (await import('./site/files.ts')).hasSiteFile()
+  return existsSync('muster.yaml') && (await import('./application/files.ts')).hasApplicationFile()
 }

@@ -60,7 +60,7 @@ for (const [state, report] of Object.entries(REPORTS))
       await page.getByText('1.1.0').waitFor()
       expect(await flawsOf(page)).toEqual([])
       await page.goBack()
-      await page.locator('.main a[href^="#site"]').first().click()
+      await page.locator('.main a[href^="#pool"]').first().click()
       await page.locator('.server').first().click()
       await page.getByText('Processor').waitFor()
       expect(await flawsOf(page)).toEqual([])
@@ -105,16 +105,16 @@ test('the page shows a second fault, foreign texts as short plain text, and 200 
   expect(await page.locator('.dots button').count()).toBe(198)
 })
 
-test('of 30 sites, those in trouble are first, and one click shows which requests fail', async () => {
-  await using agent = await ScriptedAgent.start(REPORTS.sites)
+test('of 30 pools, those in trouble are first, and one click shows which requests fail', async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.manyPools)
   await using page = await openPage(browser, agent.link(), { viewport: { width: 1400, height: 850 } })
-  const rows = page.locator('.site-rows tbody tr')
+  const rows = page.locator('.pool-rows tbody tr')
   expect(await rows.count()).toBe(30)
   expect((await rows.last().boundingBox())?.y).toBeLessThan(820)
 
-  agent.show(REPORTS['sites in trouble'])
-  await page.locator('.open-site', { hasText: /502\s*POST \/checkout\/pay\s*shop-web-2/ }).waitFor()
-  expect(await page.locator('.open-site h2 a').allInnerTexts()).toEqual([
+  agent.show(REPORTS['pools in trouble'])
+  await page.locator('.open-pool', { hasText: /502\s*POST \/checkout\/pay\s*shop-web-2/ }).waitFor()
+  expect(await page.locator('.open-pool h2 a').allInnerTexts()).toEqual([
     'shop.example.org',
     'wiki.example.org',
   ])
@@ -145,7 +145,7 @@ test('of 30 sites, those in trouble are first, and one click shows which request
 })
 
 test('the search finds a container from each view', { tags: 'long' }, async () => {
-  await using agent = await ScriptedAgent.start(REPORTS['sites in trouble'])
+  await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   await using page = await openPage(browser, `${agent.link()}&view=hosts`)
   await page.locator('.alerts', { hasText: 'vault is refused' }).waitFor()
   await page.getByRole('searchbox').fill('wiki-web')
@@ -160,13 +160,13 @@ test('the search finds a container from each view', { tags: 'long' }, async () =
 test('what the metrics lack is one click away, and a card has the facts of a container', {
   tags: 'long',
 }, async () => {
-  await using agent = await ScriptedAgent.start(REPORTS['sites in trouble'])
+  await using agent = await ScriptedAgent.start(REPORTS['pools in trouble'])
   agent.notes = ['For 3 s of this time, lb-1 has counted nothing.']
   await using page = await openPage(browser, agent.link(), PHONE)
   await button(page, 'These metrics are not complete').click()
   await page.getByText('has counted nothing').waitFor()
   expect(await flawsOf(page)).toEqual([])
-  expect(await page.locator('.open-site', { hasText: 'wiki' }).innerText()).toContain(
+  expect(await page.locator('.open-pool', { hasText: 'wiki' }).innerText()).toContain(
     '0 of 2 in traffic',
   )
   await page.locator('.server', { hasText: 'shop-web-2' }).click()

@@ -3,48 +3,48 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { get } from '../../lab/harness/get.ts'
-import { SiteTier } from '../../lab/harness/site-tier.ts'
+import { DeployTier } from '../../lab/harness/deploy-tier.ts'
 import { loadOn, verdictOn } from '../../lab/harness/tier.ts'
 import { eventually } from '../../lab/harness/wait.ts'
 
 test.runIf(process.getuid?.() === 0)(
   "the daily commands in an application's folder act on all its hosts, and the hints of staging keep its file",
   async () => {
-    await using site = await SiteTier.open([1, 2])
-    const web = { command: 'node app.js', domains: '*', ready: { http: '/up' }, env: site.env }
-    site.configure('shop', [1, 2], { web })
+    await using fleet = await DeployTier.open([1, 2])
+    const web = { command: 'node app.js', domains: '*', ready: { http: '/up' }, env: fleet.env }
+    fleet.configure('shop', [1, 2], { web })
     const staging = 'name: shop-staging\nservices: { web: { domains: "http://staging.test" } }'
-    writeFileSync(join(site.folderOf('shop'), 'staging.yaml'), staging)
+    writeFileSync(join(fleet.folderOf('shop'), 'staging.yaml'), staging)
     const muster = async (line: string, status = 0) => {
-      const ended = await site.muster('shop', line.split(' '))
+      const ended = await fleet.muster('shop', line.split(' '))
       expect(ended.status, ended.output).toBe(status)
       return ended.output
     }
     const pids = () =>
-      Promise.all([1, 2].map(async host => (await site.agent(host).status()).services[0]?.pid))
-    site.commit('shop', 'v1')
+      Promise.all([1, 2].map(async host => (await fleet.agent(host).status()).services[0]?.pid))
+    fleet.commit('shop', 'v1')
     await muster('deploy --watch-for 0')
 
-    await using load = loadOn(site.tier)
+    await using load = loadOn(fleet.tier)
     const before = await pids()
     expect(await muster('restart web')).toMatch(/^application shop\n/)
     await eventually(pids, after => after.every(pid => pid !== undefined && !before.includes(pid)))
     expect(await muster('status')).toMatch(/^shop_web +host-2 .* ready/m)
     expect(await muster('history web --kind command')).toContain('restart')
 
-    site.commit('shop', 'v2')
+    fleet.commit('shop', 'v2')
     await muster('deploy --watch-for 0')
     await muster('rollback --watch-for 0')
-    expect((await get(site.tier.site)).body).toContain('v1')
-    expect(await verdictOn(site.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
+    expect((await get(fleet.tier.site)).body).toContain('v1')
+    expect(await verdictOn(fleet.tier, load)).toMatchObject({ lost: 0, doubled: 0 })
 
-    site.commit('shop', 'v3-crash')
+    fleet.commit('shop', 'v3-crash')
     const failure = await muster('deploy --file staging.yaml', 1)
     const hint = /To see more: muster (.*)/.exec(failure)?.[1] ?? ''
     expect(hint).toBe('logs web --since 10m --file staging.yaml')
     expect(await muster(hint)).toContain('this version does not start')
 
-    const page = site.start('shop', ['dashboard'])
+    const page = fleet.start('shop', ['dashboard'])
     const link = await eventually(
       () => /http:\/\/localhost:\d+\//.exec(page.output)?.[0],
       found => found !== undefined,

@@ -74,7 +74,7 @@ const order: Record<string, readonly string[]> = {
     '.',
     'components',
   ],
-  cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'site', 'commands', '.'],
+  cli: ['output', 'options', 'serf', 'host', 'client', 'init', 'application', 'commands', '.'],
 }
 /** The folders of `lab/`, the test tools, and those that each may import. All of them may also import `src`. */
 const labMayImport: Record<string, readonly string[]> = {
@@ -182,7 +182,7 @@ test('no file imports itself through other files, not even for types', () => {
 // api/answers/ has the schemas that the responses of internal routes embed.
 // sentences.ts holds the words of a module. It loads nothing else of the module, so short commands can use it.
 // config/settings.ts lists the flags. The help needs them, and must not load zod.
-// config/site.ts reads a site's file, which no agent needs.
+// config/application.ts reads the application's file, which no agent needs.
 // api/server.ts loads zod, which the clients of the API must not.
 // deploy/client.ts is the part of a deploy that commands use, too. It loads only the API's client.
 test('other modules import a module only by its index.ts, or by its schema.ts', () => {
@@ -191,7 +191,7 @@ test('other modules import a module only by its index.ts, or by its schema.ts', 
     to.startsWith('cluster/api/answers/') ||
     [
       'config/settings.ts',
-      'config/site.ts',
+      'config/application.ts',
       'cluster/api/server.ts',
       'replicas/deploy/client.ts',
     ].includes(to)

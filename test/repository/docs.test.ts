@@ -7,15 +7,15 @@ import { parse, parseAllDocuments, stringify } from 'yaml'
 import { checkAgainst } from '../../src/config/check.ts'
 import { assertNoProblems } from '../../src/config/problems.ts'
 import { FileSchema } from '../../src/config/schema.ts'
-import { readSite, withSecrets } from '../../src/config/site.ts'
+import { readApplication, withSecrets } from '../../src/config/application.ts'
 import { yamlSource } from '../../src/config/source.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
 const FENCE = /^ *```(.*)\n([\s\S]*?)^ *```$/gm
 /** A fence such as `yaml compose` has the settings of another program. */
 const OTHER_FORMATS = ['compose', 'filebeat', 'kubernetes', 'scenario', 'traefik']
-/** A fence `yaml site` is a site file, or a part of one. The part gets these lines. */
-const SITE = { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'], services: {} }
+/** A fence `yaml application` is an application's file, or a part of one. The part gets these lines. */
+const APPLICATION = { name: 'shop', hosts: ['203.0.113.10', '203.0.113.11'], services: {} }
 
 const files = execFileSync('git', ['ls-files', '-z'], { cwd: ROOT, encoding: 'utf8' }).split('\0')
 const pages = files.filter(file => file.endsWith('.md'))
@@ -46,30 +46,31 @@ test('a reader gets from docs/README.md to each page of the manual', () => {
 
 test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, format, text }) => {
   if (format === '') assertNoProblems(checkAgainst(FileSchema, yamlSource(place, text)).problems)
-  else if (format === 'site') checkSite([stringify({ ...SITE, ...(parse(text) as object) })])
-  else if (format === 'staging') checkSite([examplesOf('README.md')[0]?.text ?? '', text])
+  else if (format === 'application')
+    checkApplication([stringify({ ...APPLICATION, ...(parse(text) as object) })])
+  else if (format === 'staging') checkApplication([examplesOf('README.md')[0]?.text ?? '', text])
   else {
     expect(OTHER_FORMATS).toContain(format)
     expect(parseAllDocuments(text).flatMap(({ errors }) => errors)).toEqual([])
   }
 })
 
-/** Reads site files as `muster deploy` does. A later file is merged over an earlier one. */
-function checkSite(texts: readonly string[]): void {
+/** Reads an application's files as `muster deploy` does. A later file is merged over an earlier one. */
+function checkApplication(texts: readonly string[]): void {
   const names = texts.join().match(/(?<=\$\{)\w+/g) ?? []
   const variables = Object.fromEntries(names.map(name => [name, 'a-secret']))
   const sources = texts.map(text => ({ path: 'muster.yaml', text }))
-  withSecrets(readSite(sources, variables), variables, () => '')
+  withSecrets(readApplication(sources, variables), variables, () => '')
 }
 
-/** Returns a page's YAML blocks, and the site files that its shell blocks write. */
+/** Returns a page's YAML blocks, and the applications' files that its shell blocks write. */
 function examplesOf(page: string): { place: string; format: string; text: string }[] {
   const whole = read(page)
   return [...whole.matchAll(FENCE)].flatMap(({ 1: fence = '', 2: text = '', index }) => {
     const place = `${page}:${whole.slice(0, index).split('\n').length}`
     const [language = '', format = ''] = fence.split(' ')
     const written = /^cat >muster.yaml <<'END'\n(.*?)^END$/ms.exec(text)?.[1]
-    if (written !== undefined) return { place, format: 'site', text: written }
+    if (written !== undefined) return { place, format: 'application', text: written }
     return /^ya?ml$/.test(language) ? { place, format, text } : []
   })
 }

@@ -21,7 +21,7 @@ export const APP = 'shop'
 export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd' }
 const START_MS = 1_000
 
-export interface Site {
+export interface Fleet {
   readonly ring: StateRing
   readonly random: Random
   /** The first host is the balancer. */
@@ -62,21 +62,21 @@ export class Host {
   hasWorkers = false
   migration: { readonly job: Job; readonly epoch: number; endMs: number } | undefined
   agent: { application: Application; inRing: CompleteReleases; clock: Clock } | undefined
-  readonly #site: Site
+  readonly #fleet: Fleet
 
-  constructor(node: StateNode, site: Site) {
+  constructor(node: StateNode, fleet: Fleet) {
     this.node = node
     this.name = node.name
-    this.#site = site
+    this.#fleet = fleet
   }
 
   kill(): void {
     this.agent = undefined
-    this.#site.ring.crash(this.node)
+    this.#fleet.ring.crash(this.node)
   }
 
   async start(): Promise<void> {
-    const { ring, hosts, step, completed } = this.#site
+    const { ring, hosts, step, completed } = this.#fleet
     await ring.boot(this.node)
     const { state, members } = this.node.agent as NonNullable<StateNode['agent']>
     const clock = this.#clock()
@@ -124,7 +124,7 @@ export class Host {
 
   /** Starts a job, unless one runs here. Other hosts are not asked, as if the search for their jobs had failed. */
   begin(request: ReleaseRequest & { readonly number: number }): { id: string } {
-    const { jobs, hosts, step, struck, problems } = this.#site
+    const { jobs, hosts, step, struck, problems } = this.#fleet
     const { agent } = this
     const running = jobs.find(job => job.host === this && job.lives())
     if (running !== undefined) return { id: running.record.state.id }
@@ -167,7 +167,7 @@ export class Host {
 
   /** Sends a request. It may be lost, or arrive twice, also after its sender has given up. */
   #ask(to: Host, clock: Clock, options: AskOptions, answer: () => Promise<unknown>) {
-    const { ring, random } = this.#site
+    const { ring, random } = this.#fleet
     const { timeoutMs = 5_000, signal } = options
     const travel = (from: Host, target: Host, arrive: () => void) => {
       if (from === target) return arrive()
@@ -199,7 +199,7 @@ export class Host {
   }
 
   async #answer(endpoint: string, request: TrialRequest & { service: string }, job: Job) {
-    const { ring, hosts, migrationMs, problems } = this.#site
+    const { ring, hosts, migrationMs, problems } = this.#fleet
     const nowMs = ring.clock.nowMs()
     const { migration } = this
     switch (endpoint) {
@@ -251,7 +251,7 @@ export class Host {
   }
 
   #apply(layer: Layer | undefined): void {
-    const { ring, problems, completed } = this.#site
+    const { ring, problems, completed } = this.#fleet
     const own = this.saved.complete[0]?.number ?? 0
     const hasMissed = completed.some(({ number }) => number > own)
     if (this.hasWorkers && layer?.hasWorkers === false && !hasMissed)
@@ -269,7 +269,7 @@ export class Host {
 
   /** Returns the clock of one agent. Its timers wait while the host is frozen, and end with the agent. */
   #clock(): Clock {
-    const { clock } = this.#site.ring
+    const { clock } = this.#fleet.ring
     const { epoch } = this.node
     const after = (delayMs: number, fn: () => void) => {
       const fire = () => {

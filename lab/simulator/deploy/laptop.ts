@@ -1,33 +1,38 @@
 /** Runs the real `rollOut` of `muster deploy`. SSH and `muster stage` are models. */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
-import { rollOut } from '../../../src/cli/site/rollout.ts'
-import { APP, type Host, type Job, keyOf, type Site } from './host.ts'
+import { rollOut } from '../../../src/cli/application/rollout.ts'
+import { APP, type Host, type Job, keyOf, type Fleet } from './host.ts'
 
 export class Laptop {
   readonly ctrlC = new AbortController()
   hasSsh = true
-  readonly #site: Site
+  readonly #fleet: Fleet
 
-  constructor(site: Site) {
-    this.#site = site
+  constructor(fleet: Fleet) {
+    this.#fleet = fleet
   }
 
   /** Deploys a release to some hosts, and plans again if another deploy comes first. @returns the outcome, or the error */
   async deploy(id: string, hosts: readonly Host[], isBack = false): Promise<string> {
-    const site = {
+    const applicationHosts = {
       members: [] as unknown[],
       refresh: async () => {
-        site.members = await Promise.all(hosts.map(host => this.#memberOf(host)))
+        applicationHosts.members = await Promise.all(hosts.map(host => this.#memberOf(host)))
       },
     }
     const terminal = { say: () => undefined, progress: () => undefined }
-    const work = { site: { name: APP, services: [] }, terminal, signal: this.ctrlC.signal }
-    const atOnce = 1 + this.#site.random.below(2)
+    const work = { application: { name: APP, services: [] }, terminal, signal: this.ctrlC.signal }
+    const atOnce = 1 + this.#fleet.random.below(2)
     const options = { atOnce, watchFor: undefined, isBack, mayRestart: () => true }
     try {
       for (let tries = 0; tries < 3; tries++) {
-        await site.refresh()
-        const outcome = await rollOut(site as never, { id } as never, options, work as never)
+        await applicationHosts.refresh()
+        const outcome = await rollOut(
+          applicationHosts as never,
+          { id } as never,
+          options,
+          work as never,
+        )
         if (outcome !== 'overtaken') return outcome
       }
       return 'overtaken'
@@ -37,7 +42,7 @@ export class Laptop {
   }
 
   async #memberOf(host: Host) {
-    const { ring, hosts } = this.#site
+    const { ring, hosts } = this.#fleet
     const application = (await this.#reach(host)).report()
     const agent = {
       node: host.name,
@@ -50,7 +55,7 @@ export class Laptop {
   }
 
   async #stage(host: Host, verb: string, request: Job['deploy'] & Parameters<Host['begin']>[0]) {
-    const { ring, jobs, step } = this.#site
+    const { ring, jobs, step } = this.#fleet
     step(`the laptop asks ${host.name}: ${verb}`)
     const application = await this.#reach(host)
     const job = jobs.find(({ record }) => record.state.id === request.id)
@@ -74,7 +79,7 @@ export class Laptop {
   }
 
   async #reach(host: Host) {
-    const { ring, random } = this.#site
+    const { ring, random } = this.#fleet
     await sleep(ring.clock, random.below(200))
     if (!this.hasSsh || host.agent === undefined || host.faults.frozen > 0)
       throw new Error('SSH has failed')

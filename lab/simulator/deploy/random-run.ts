@@ -1,7 +1,7 @@
 /** Runs one deploy with faults at random steps, and checks how it ends (docs/internals/simulation.md). */
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { StateRing } from '../state/ring.ts'
-import { APP, FLAWS, Host, keyOf, type Site } from './host.ts'
+import { APP, FLAWS, Host, keyOf, type Fleet } from './host.ts'
 import { Laptop } from './laptop.ts'
 
 /** A deploy has about this many steps for each host. A repeated request does not count again. */
@@ -17,7 +17,7 @@ export function runDeploys(seed: number, log: (line: string) => void = () => und
 }
 
 class DeployRun {
-  readonly #site: Site
+  readonly #fleet: Fleet
   readonly #log: (line: string) => void
   readonly #steps = new Set<string>()
   readonly #laptop: Laptop
@@ -26,10 +26,10 @@ class DeployRun {
   /** The hosts that a deploy in this run may skip. Deploys without a common host cannot exclude each other. */
   readonly #skippable: readonly Host[]
 
-  private constructor(ring: StateRing, random: Site['random'], log: (line: string) => void) {
+  private constructor(ring: StateRing, random: Fleet['random'], log: (line: string) => void) {
     this.#log = line => log(`${ring.clock.nowMs()} ms: ${line}`)
     const step = (what: string) => this.#step(what)
-    const site: Site = {
+    const fleet: Fleet = {
       ring,
       random,
       hosts: [],
@@ -40,10 +40,10 @@ class DeployRun {
       migrationMs: 2_000,
       step,
     }
-    site.hosts.push(...ring.nodes.map(node => new Host(node, site)))
-    this.#site = site
-    this.#laptop = new Laptop(site)
-    this.#skippable = site.hosts.toSpliced(random.below(site.hosts.length), 1)
+    fleet.hosts.push(...ring.nodes.map(node => new Host(node, fleet)))
+    this.#fleet = fleet
+    this.#laptop = new Laptop(fleet)
+    this.#skippable = fleet.hosts.toSpliced(random.below(fleet.hosts.length), 1)
   }
 
   static async start(seed: number, log: (line: string) => void): Promise<DeployRun> {
@@ -52,7 +52,7 @@ class DeployRun {
   }
 
   async run(): Promise<string[]> {
-    const { hosts, random, problems, ring } = this.#site
+    const { hosts, random, problems, ring } = this.#fleet
     for (const host of hosts) await host.start()
     for (let count = random.below(3); count > 0; count--)
       await this.#expectDeploy(this.#newRelease(), hosts)
@@ -62,7 +62,7 @@ class DeployRun {
       first,
       ...Array.from({ length: random.below(6) }, () => first + random.below(10)),
     ]
-    if (random.below(4) === 0) this.#site.migrationMs = LONG_MIGRATION_MS
+    if (random.below(4) === 0) this.#fleet.migrationMs = LONG_MIGRATION_MS
     this.#deployAny(this.#laptop)
     await ring.run(SETTLE_MS / 4)
     await this.#waitForJobs()
@@ -70,7 +70,7 @@ class DeployRun {
     await ring.run(5_000) // a laptop may be about to start a job
     await this.#waitForJobs()
     await ring.run(SETTLE_MS)
-    this.#site.migrationMs = 2_000
+    this.#fleet.migrationMs = 2_000
     const alive = hosts.filter(({ agent }) => agent !== undefined)
     this.#check(alive)
     const repeat = this.#pick(alive)?.saved.complete[0]?.release
@@ -80,12 +80,12 @@ class DeployRun {
   }
 
   async #waitForJobs(): Promise<void> {
-    const { jobs, ring } = this.#site
+    const { jobs, ring } = this.#fleet
     while (jobs.some(job => job.lives()) && ring.clock.nowMs() < 10 * SETTLE_MS) await ring.run(5_000)
   }
 
   #check(alive: readonly Host[]): void {
-    const { jobs, completed, problems, struck } = this.#site
+    const { jobs, completed, problems, struck } = this.#fleet
     const newest = Math.max(0, ...alive.map(({ saved }) => saved.complete[0]?.number ?? 0))
     for (const { name, agent, services, offered } of alive) {
       const { complete, trial, isOutdated, inRing } = agent?.application.report() ?? { complete: [] }
@@ -118,10 +118,10 @@ class DeployRun {
   }
 
   async #expectDeploy(release: string, hosts: readonly Host[]): Promise<void> {
-    const { ring, problems } = this.#site
+    const { ring, problems } = this.#fleet
     let outcome: string | undefined
     this.#log(`deploy of ${release} without faults`)
-    void new Laptop(this.#site).deploy(release, hosts).then(text => (outcome = text))
+    void new Laptop(this.#fleet).deploy(release, hosts).then(text => (outcome = text))
     for (let ms = 0; outcome === undefined && ms < SETTLE_MS; ms += 1_000) await ring.run(1_000)
     await ring.run(5_000)
     const runsIt = ({ services, agent }: Host) =>
@@ -134,7 +134,7 @@ class DeployRun {
 
   /** Starts a deploy. It may have a flaw, skip a host, go back, or have the release of another deploy. */
   #deployAny(laptop: Laptop): void {
-    const { hosts, random, jobs } = this.#site
+    const { hosts, random, jobs } = this.#fleet
     const skipped = random.below(3) === 0 ? this.#pick(this.#skippable) : undefined
     const back = random.below(6) === 0 ? hosts[0]?.saved.complete[1]?.release : undefined
     const same = random.below(6) === 0 ? jobs.at(-1)?.deploy.release : undefined
@@ -150,11 +150,11 @@ class DeployRun {
     this.#steps.add(what)
     this.#log(what)
     for (const step of this.#faultSteps)
-      if (step === this.#steps.size) this.#site.ring.clock.after(0, () => this.#strike())
+      if (step === this.#steps.size) this.#fleet.ring.clock.after(0, () => this.#strike())
   }
 
   #strike(): void {
-    const { ring, hosts, random } = this.#site
+    const { ring, hosts, random } = this.#fleet
     const host = this.#pick(hosts) as Host
     const forMs = this.#pick(DURATIONS_MS) as number
     const kill = (victim: Host, backInMs: number | undefined) => {
@@ -177,11 +177,11 @@ class DeployRun {
       ...Object.fromEntries(Object.keys(host.faults).map(name => [name, lasting(name as never)])),
       'SSH dies': () => (this.#laptop.hasSsh = false),
       'Ctrl-C': () => this.#laptop.ctrlC.abort(),
-      'second deploy': () => this.#deployAny(new Laptop(this.#site)),
+      'second deploy': () => this.#deployAny(new Laptop(this.#fleet)),
       'late second deploy': () =>
         ring.clock.after(
           forMs,
-          () => this.#faultSteps.length > 0 && this.#deployAny(new Laptop(this.#site)),
+          () => this.#faultSteps.length > 0 && this.#deployAny(new Laptop(this.#fleet)),
         ),
       killed: () => kill(host, forMs),
       'killed for ever': () => kill(host, undefined),
@@ -203,7 +203,7 @@ class DeployRun {
     }
     const [name, strike] = this.#pick(Object.entries(faults)) as [string, () => void]
     this.#log(`FAULT ${name}, ${host.name}, ${forMs} ms`)
-    this.#site.struck.add(name)
+    this.#fleet.struck.add(name)
     strike()
   }
 
@@ -212,6 +212,6 @@ class DeployRun {
   }
 
   #pick<T>(items: readonly T[]): T | undefined {
-    return items[this.#site.random.below(Math.max(1, items.length))]
+    return items[this.#fleet.random.below(Math.max(1, items.length))]
   }
 }

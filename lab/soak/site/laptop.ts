@@ -30,7 +30,10 @@ export async function setUpLaptop(site: Site): Promise<void> {
   writeFileSync(`${HOME}/bin/ssh`, `#!/bin/sh\nexec /usr/bin/ssh ${options} "$@"\n`, { mode: 0o755 })
   for (const application of APPLICATIONS) {
     await sh(`git init -q ${HOME}/${application}; cp lab/soak/site/app.cjs ${HOME}/${application}`)
-    writeFileSync(`${HOME}/${application}/muster.yaml`, JSON.stringify(siteFile(application, site)))
+    writeFileSync(
+      `${HOME}/${application}/muster.yaml`,
+      JSON.stringify(applicationFile(application, site)),
+    )
   }
 }
 
@@ -50,7 +53,7 @@ export function muster(application: string, ...args: string[]) {
   return run('env', '-C', `${HOME}/${application}`, ...env, `${HOME}/muster/bin/muster`, ...args)
 }
 
-function siteFile(name: string, { balancers, servers, logUrl, repeatsPosts }: Site): object {
+function applicationFile(name: string, { balancers, servers, logUrl, repeatsPosts }: Site): object {
   const ipsOf = (hosts: readonly Host[]) => hosts.map(({ ip }) => ip)
   const services = SERVICES.filter(({ application }) => application === name).map(
     ({ service, replicas }) => [

@@ -56,7 +56,7 @@ test(
  */
 const FREE_SLOTS = 'We generated two equal cookies for two different servers'
 
-const PAGES = ['docs/guides/sites.md', 'docs/reference/balancer.md']
+const PAGES = ['docs/guides/requests.md', 'docs/reference/balancer.md']
 
 test.each(PAGES)('the examples of %s are valid configurations', async path => {
   const page = readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')

@@ -1,4 +1,4 @@
-/** The recipes of docs/guides/sites.md do what their titles say, on a real HAProxy. */
+/** The recipes of docs/guides/requests.md do what their titles say, on a real HAProxy. */
 // @module-tag system
 import { readFileSync } from 'node:fs'
 import { afterEach, expect, test } from 'vitest'
@@ -8,7 +8,7 @@ import { curl, serversWith, siteWith, STATUS } from '../../../test/support/drive
 
 afterEach(endAll)
 
-const PAGE = readFileSync(new URL('../../../docs/guides/sites.md', import.meta.url), 'utf8')
+const PAGE = readFileSync(new URL('../../../docs/guides/requests.md', import.meta.url), 'utf8')
 const HTML = '<p>hello</p>'.repeat(500)
 const header = (name: string) => ['--output', '/dev/null', '--write-out', `%header{${name}}`]
 

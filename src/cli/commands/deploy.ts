@@ -1,5 +1,5 @@
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
-import { DEPLOY_OPTIONS, deploy } from '../site/deploy.ts'
+import { DEPLOY_OPTIONS, deploy } from '../application/deploy.ts'
 
 export const command: CommandSpec = {
   options: [

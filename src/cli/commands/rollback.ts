@@ -1,6 +1,6 @@
 import type { CommandSpec } from '../options/command-spec.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { DEPLOY_OPTIONS, deploy } from '../site/deploy.ts'
+import { DEPLOY_OPTIONS, deploy } from '../application/deploy.ts'
 
 export const command: CommandSpec = {
   options: DEPLOY_OPTIONS,

@@ -6,8 +6,8 @@ import type { CommandSpec } from '../options/command-spec.ts'
 import { errorText, exitCodeOf } from '../output/exit.ts'
 import { print } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { RECORD } from '../site/programs.ts'
-import { OPERATIONS, type Operations } from '../site/stage.ts'
+import { RECORD } from '../application/programs.ts'
+import { OPERATIONS, type Operations } from '../application/stage.ts'
 
 export const command: CommandSpec = {
   options: [],

@@ -43,9 +43,9 @@ export const wantedMs = signal<number>()
 /** The agent's answer about a chosen time. */
 export const past = signal<Partial<ReportMoment> & { readonly atMs: number; readonly error?: string }>()
 
-/** The view below the summary. `site` is the name of a pool. Empty: the overview. */
+/** The view below the summary. `pool` is the name of the open pool. Empty: the overview. */
 export interface PagePlace {
-  readonly site?: string | undefined
+  readonly pool?: string | undefined
   readonly view?: 'hosts' | undefined
 }
 

@@ -152,7 +152,7 @@ export const BalancerView = z.object({
   untilAgoMs: amount.optional(), // its last sign
   /** A recent time without an agent. */
   gap: z.object({ sinceAgoMs: amount, untilAgoMs: amount }).optional(),
-  site: text, // the pool whose requests are counted. Empty if `title` names it
+  pool: text, // the pool whose requests are counted. Empty if `title` names it
   backup: text, // the backup server that gets requests
   unseen: text, // a balancer of whose requests nothing is known
   evidence: z.enum(EVIDENCE),

@@ -133,7 +133,7 @@ export const erring = { needsLook: true, note: 'answers with errors' } as const
 const stopped = { state: 'out', needsLook: true, note: 'is stopped', address: undefined } as const
 
 /** Returns the pool of a Compose project with labels. */
-function site(
+function labelPool(
   project: string,
   count: number,
   unusual: Record<number, Partial<ReportServer>> = {},
@@ -164,11 +164,11 @@ function site(
 
 const PROJECTS =
   'analytics api billing blog calendar careers chat crm docs files forum git grafana help images jobs login mail maps news partners photos search shop status support tickets video wiki www'
-const sites: HealthReport = {
+const manyPools: HealthReport = {
   ...well,
   summary: { ...well.summary, detail: '100 of 100 servers take traffic.' },
   pools: PROJECTS.split(' ').map((project, index) =>
-    site(project, index < 2 ? 8 : 2 + (index % 3) + Number(index === 3)),
+    labelPool(project, index < 2 ? 8 : 2 + (index % 3) + Number(index === 3)),
   ),
   routes: PROJECTS.split(' ').map(project => ({
     host: `${project}.example.org`,
@@ -239,9 +239,9 @@ export const REPORTS = {
     ...crashing,
     pools: [pool('web', 200, { 2: crashed, 77: drained }), pool('api', 1), pool('new', 0)],
   },
-  sites,
-  'sites in trouble': {
-    ...sites,
+  manyPools,
+  'pools in trouble': {
+    ...manyPools,
     summary: {
       status: 'outage',
       title: 'shop.example.org answers with errors.',
@@ -250,11 +250,11 @@ export const REPORTS = {
       sinceMs: NOW_MS - 100_000,
     },
     next: { advice: 'Read its log.', command: 'docker logs shop-web-2' },
-    pools: sites.pools.map(
+    pools: manyPools.pools.map(
       usual =>
         [
-          site('shop', 8, { 2: { ...erring, weight: 50, isBackup: true } }),
-          site('wiki', 2, { 1: stopped, 2: stopped }),
+          labelPool('shop', 8, { 2: { ...erring, weight: 50, isBackup: true } }),
+          labelPool('wiki', 2, { 1: stopped, 2: stopped }),
         ].find(({ name }) => name === usual.name) ?? usual,
     ),
     alerts: [{ title: 'vault is refused.', sentence: 'vault is refused', isRefusal: true }],
@@ -268,12 +268,12 @@ export const REPORTS = {
       },
     ],
   },
-  'bad sites': {
-    ...sites,
+  'bad pools': {
+    ...manyPools,
     pools: [1, 2, 3, 4, 5, 6].map(desired => {
       const container = { name: bad, host: bad, project: bad, image: bad, notes: [bad] }
       const unusual = { 1: { ...erring, note: bad, container } }
-      return { ...site(`s${desired}`, 2, unusual), title: bad }
+      return { ...labelPool(`s${desired}`, 2, unusual), title: bad }
     }),
     refusals: [
       { container: { name: bad, host: bad, notes: [] }, routes: [bad], code: '', sentence: bad },

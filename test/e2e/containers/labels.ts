@@ -264,7 +264,7 @@ test('each balancer says why a container gets no requests, and gives its name to
   for (const agent of [lb, far]) {
     expect(await whyOf(agent, 'maps')).toMatch(/^container maps on lb gets no requests for maps.test/)
     expect(await whyOf(agent, 'sick.test')).toMatch(
-      /^site sick.test has no server .* "database is gone"/,
+      /^pool sick.test has no server .* "database is gone"/,
     )
     expect(await whyOf(agent, 'https://Vault.test/login')).toMatch(/^container vault on lb/)
     expect(await whyOf(agent, 'wait')).toMatch(/^slow /)
@@ -355,6 +355,6 @@ test('a balancer says when weights cannot count, and when it cannot ask a host f
   }
   await eventually(
     () => whyOf(far, 'late.test'),
-    sentence => sentence.startsWith('site late.test has 1 of 1 server in traffic'),
+    sentence => sentence.startsWith('pool late.test has 1 of 1 server in traffic'),
   )
 })

@@ -52,7 +52,7 @@ under_load() { # under_load TITLE STATUS VERSION [COMMAND]
   expect "$status" "$wanted"
 }
 
-is_closed() { # is_closed IP:PORT: a host of the site can connect, but the neighbour cannot
+is_closed() { # is_closed IP:PORT: a host of the application can connect, but the neighbour cannot
   connect="timeout 5 bash -c ': </dev/tcp/${1%:*}/${1#*:}'"
   ssh lb-1 "$connect" || fail "lb-1 does NOT reach $1"
   ! sh -c "$connect" 2>/dev/null || fail "$1 is OPEN to a neighbour"

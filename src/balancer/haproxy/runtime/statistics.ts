@@ -117,7 +117,7 @@ const RESTING_SERVER = /^([^,\n]+),([^,]+),0,\d*,0,\d*,\d*,(\d+),(?:\d*,){9}MAIN
 /**
  * Reads the counters from the answer to `SHOW_STATISTICS`.
  * @param before the last counters, by `backend/server`. A server that has rested in maintenance since then is
- *   left out. Most lines are such free slots, and reading them took a third of the time of a balancer with 30 sites
+ *   left out. Most lines are such free slots, and reading them took a third of the time of a balancer with 30 pools
  */
 export function parseServers(
   csv: string,

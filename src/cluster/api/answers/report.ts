@@ -149,7 +149,7 @@ export const ReportRoute = z
     path: text.optional(),
     pool: text
       .optional()
-      .describe('Absent: no site serves it, and the balancer answers with an error.'),
+      .describe('Absent: no pool serves it, and the balancer answers with an error.'),
     certificateEndMs: number.optional(),
   })
   .describe('Where requests for a host name and a path go.')

@@ -2,7 +2,7 @@
  * Reads and writes the URL's fragment (after `#`). Its parameters are:
  * - `code`: the one-time code of a login link
  * - `at`: the time to show, as Unix time in ms
- * - `site` and `view`: the view to show, see `PagePlace`
+ * - `pool` and `view`: the view to show, see `PagePlace`
  */
 import { effect, untracked } from '@preact/signals'
 import { login, opened, past, type PagePlace, place, search, wantedMs } from '../state.ts'
@@ -41,8 +41,8 @@ export function followPast(): void {
 }
 
 /** Returns the link to a view of the page. The link keeps the time that the user has chosen. */
-export function linkTo({ site, view }: PagePlace): string {
-  const words = Object.entries({ site, view, at: wantedMs.value }).filter(
+export function linkTo({ pool, view }: PagePlace): string {
+  const words = Object.entries({ pool, view, at: wantedMs.value }).filter(
     ([, value]) => value !== undefined,
   )
   return `#${new URLSearchParams(words as [string, string][])}`
@@ -52,10 +52,10 @@ async function readAddress(): Promise<void> {
   const words = new URLSearchParams(location.hash.slice(1))
   const at = words.get('at') ?? ''
   wantedMs.value = /^\d{1,15}$/.test(at) ? Number(at) : undefined
-  const site = words.get('site') ?? undefined
+  const pool = words.get('pool') ?? undefined
   const view = words.get('view') === 'hosts' ? 'hosts' : undefined
-  if (site !== place.peek().site || view !== place.peek().view) {
-    place.value = { site, view }
+  if (pool !== place.peek().pool || view !== place.peek().view) {
+    place.value = { pool, view }
     opened.value = undefined
     search.value = ''
     scrollTo(0, 0)

@@ -2,7 +2,7 @@
 import { effect, useSignal } from '@preact/signals'
 import { useEffect } from 'preact/hooks'
 import type { AnswerOf, ClientRequestOf, EndpointFor, Range } from '../../../cluster/api/index.ts'
-import { hasManySites } from '../sites.ts'
+import { hasManyPools } from '../pools.ts'
 import { charts, login, place, range } from '../state.ts'
 import { ask, repeatWhileVisible } from './agent.ts'
 
@@ -25,8 +25,8 @@ interface Polled<E extends EndpointFor<'viewer'>> {
 /** Keeps `charts` up to date for the place and the range that are shown. */
 export function followCharts(): void {
   effect(() => {
-    const { site: pool, view } = place.value
-    const query = { range: range.value, pool, each: hasManySites.value && pool === undefined }
+    const { pool, view } = place.value
+    const query = { range: range.value, pool, each: hasManyPools.value && pool === undefined }
     charts.value = {}
     if (login.value === undefined || view !== undefined) return undefined
     return poll(

@@ -5,7 +5,7 @@ import type { HostReport, ReportContainer, ReportServer } from '../../../cluster
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
 import { useAnswer } from '../drivers/polling.ts'
-import { hasManySites, isMuted, nameOf } from '../sites.ts'
+import { hasManyPools, isMuted, nameOf } from '../pools.ts'
 import { isLive, liveReport, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { amount, percent, sentence, timeParts } from '../words.ts'
 import { Action } from './action.tsx'
@@ -46,8 +46,8 @@ export const openId = computed(() => openServer.value?.server.id)
 
 const worst = computed(() => {
   const summary = liveReport.value?.summary
-  // The list of many sites has the fault at its top, and needs the room.
-  if (summary === undefined || hasManySites.value || place.value.site || place.value.view)
+  // The list of many pools has the fault at its top, and needs the room.
+  if (summary === undefined || hasManyPools.value || place.value.pool || place.value.view)
     return undefined
   return summary.status === 'ok' || isMuted(summary.title) ? undefined : summary.server
 })

@@ -2,7 +2,7 @@
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { RANGE_POLL_MS, useAnswer } from '../drivers/polling.ts'
-import { nameOf, openSite, sites, titleOf } from '../sites.ts'
+import { nameOf, openPool, allPools, titleOf } from '../pools.ts'
 import { badClass, charts, past, range, report, shownMinuteMs, shownMs } from '../state.ts'
 import { DAY_MS, moment, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { useFirst } from './lists.tsx'
@@ -16,7 +16,7 @@ type Kind = Omit<FailedRequests, 'server'> & { readonly servers: readonly string
 
 /**
  * Shows the tables of failed and of slow requests.
- * @param pool undefined shows the requests of all sites
+ * @param pool undefined shows the requests of all pools
  */
 export function Failures({ pool }: { pool: string | undefined }) {
   const query = past.value ? undefined : { range: range.value, pool }
@@ -38,7 +38,7 @@ export function Failures({ pool }: { pool: string | undefined }) {
 function Slow({ answer }: { answer: FailureList }) {
   const [shown, more] = useFirst(answer.slow ?? [], ROWS_SHOWN)
   if (shown.length === 0) return null
-  const hasSites = !openSite.value && sites.value.length > 1
+  const hasSeveralPools = !openPool.value && allPools.value.length > 1
   return (
     <section class="failures">
       <table>
@@ -61,7 +61,7 @@ function Slow({ answer }: { answer: FailureList }) {
                 <code>
                   {method} {path}
                 </code>{' '}
-                {hasSites && <small>{titleOf(pool)}</small>}
+                {hasSeveralPools && <small>{titleOf(pool)}</small>}
               </td>
               <td class="n">{count.toLocaleString('en')}</td>
               <td class="n">{timeParts(maxMs).join('')}</td>
@@ -77,7 +77,7 @@ function Slow({ answer }: { answer: FailureList }) {
 function Failed({ answer }: { answer: FailureList }) {
   const [shown, more] = useFirst(kindsOf(answer), ROWS_SHOWN)
   if (answer.failed + shown.length === 0) return null
-  const hasSites = !openSite.value && sites.value.length > 1
+  const hasSeveralPools = !openPool.value && allPools.value.length > 1
   return (
     <section class="failures">
       <table>
@@ -107,7 +107,7 @@ function Failed({ answer }: { answer: FailureList }) {
                   {kind.method} {kind.path}
                 </code>{' '}
                 <small>
-                  {hasSites && `${titleOf(kind.pool)}: `}
+                  {hasSeveralPools && `${titleOf(kind.pool)}: `}
                   {kind.what}
                 </small>
               </td>
@@ -128,7 +128,7 @@ function Failed({ answer }: { answer: FailureList }) {
   )
 }
 
-/** Shows which requests to a site have failed in the last minute. Lists at most `count` kinds. */
+/** Shows which requests to a pool have failed in the last minute. Lists at most `count` kinds. */
 export function NewFailures({ pool, count }: { pool: string; count: number }) {
   const query = past.value ? undefined : ({ range: '10m', pool } as const)
   const { answer } = useAnswer('GET /v1/failures', query, RANGE_POLL_MS['10m'])

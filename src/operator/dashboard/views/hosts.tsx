@@ -2,7 +2,7 @@
 import type { ReportAddress, ReportProvider, SinkReport } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { useAnswer } from '../drivers/polling.ts'
-import { titleOf } from '../sites.ts'
+import { titleOf } from '../pools.ts'
 import { badClass, isFound, past } from '../state.ts'
 import { sentence } from '../words.ts'
 import { useFirst } from './lists.tsx'

@@ -2,7 +2,7 @@
 import { useSignal } from '@preact/signals'
 import type { HealthReport, ReportChange, ReportJob, ReportRoute } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
-import { metricsOfPool, openSite, titleOf } from '../sites.ts'
+import { metricsOfPool, openPool, titleOf } from '../pools.ts'
 import { badClass, isFound, past, report, shownMinuteMs, wantedMs } from '../state.ts'
 import { amount, clock, DAY_MS, moment, sentence } from '../words.ts'
 import { Action } from './action.tsx'
@@ -84,12 +84,12 @@ function Releases() {
  * Lists problems with labels: first the containers that got no route, then the labels without effect.
  */
 export function Labels({ report: { refusals = [], pools } }: { report: HealthReport }) {
-  const site = openSite.value?.pool
-  const containers = (site ? [site] : pools).flatMap(({ servers }) =>
+  const pool = openPool.value?.pool
+  const containers = (pool ? [pool] : pools).flatMap(({ servers }) =>
     servers.flatMap(({ container }) => container ?? []),
   )
   const all = [
-    ...(site ? [] : refusals).map(({ container, routes, sentence: text }) => ({
+    ...(pool ? [] : refusals).map(({ container, routes, sentence: text }) => ({
       container,
       title: `${routes.join(', ') || container.name} has no route`,
       text,
@@ -122,9 +122,9 @@ export function Labels({ report: { refusals = [], pools } }: { report: HealthRep
 }
 
 export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
-  const site = openSite.value?.pool.name
+  const openName = openPool.value?.pool.name
   const found = routes.filter(
-    ({ host, path, pool }) => (site ?? pool) === pool && isFound(host, path, pool),
+    ({ host, path, pool }) => (openName ?? pool) === pool && isFound(host, path, pool),
   )
   const [shown, more] = useFirst(found, ROUTES_SHOWN)
   if (found.length === 0) return null
@@ -149,7 +149,7 @@ export function Routes({ routes }: { routes: readonly ReportRoute[] }) {
                 {host ?? <small>{others} </small>}
                 {path}
               </td>
-              <td>{pool === undefined ? <small>no site</small> : titleOf(pool)}</td>
+              <td>{pool === undefined ? <small>no pool</small> : titleOf(pool)}</td>
               <PoolCells pool={pool ?? ''} />
               {hasCertificates && <Certificate endMs={certificateEndMs} />}
             </tr>

@@ -4,7 +4,7 @@
 import { type Signal, useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportBalancer, HealthReport } from '../../../cluster/api/index.ts'
-import { metricsOfPool, foundSites, openSite, sites } from '../sites.ts'
+import { metricsOfPool, foundPools, openPool, allPools } from '../pools.ts'
 import {
   badClass,
   isDown,
@@ -53,9 +53,9 @@ export function TrafficMap({
     observer.observe(element) // reports at once, too
     return () => observer.disconnect()
   })
-  const found = foundSites.value.filter(site => site === (openSite.value ?? site))
+  const found = foundPools.value.filter(health => health === (openPool.value ?? health))
   const workers = scale.filter(
-    ({ name, pool }) => !openSite.value && isFound(name) && !pools.some(other => other.name === pool),
+    ({ name, pool }) => !openPool.value && isFound(name) && !pools.some(other => other.name === pool),
   )
   return (
     <section class="map" ref={map} aria-label="Where traffic goes">
@@ -73,8 +73,8 @@ export function TrafficMap({
         <Balancers balancers={balancers} />
       </div>
       <div class="pools">
-        {found.map(site => (
-          <Pool key={site.pool.name} site={site} />
+        {found.map(health => (
+          <Pool key={health.pool.name} health={health} />
         ))}
         {workers.map(report => (
           <Workers key={report.name} report={report} />
@@ -100,8 +100,8 @@ export function Balancers({ balancers }: { balancers: readonly ReportBalancer[] 
 function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: boolean }) {
   const requests = sample.value?.balancers[name]
   const waiting = isOnly ? (traffic.value?.total.waiting ?? 0) : 0
-  // The rate of a balancer is that of all its sites.
-  const isOfOthers = openSite.value !== undefined && sites.value.length > 1
+  // The rate of a balancer is that of all its pools.
+  const isOfOthers = openPool.value !== undefined && allPools.value.length > 1
   const isMissing = sample.value?.missing?.some(other => other.name === name)
   const rate = isMissing
     ? 'no metrics'
@@ -125,7 +125,7 @@ function Balancer({ name, problem, isDown, isOnly }: ReportBalancer & { isOnly: 
 function Bands({ places }: { places: Signal<Places | undefined> }) {
   if (places.value === undefined) return null
   const { start, y, balancers, rows } = places.value
-  const pool = openSite.value?.pool.name
+  const pool = openPool.value?.pool.name
   const {
     requests = 0,
     failed = 0,

@@ -1,5 +1,5 @@
 /**
- * Shows the four traffic metrics, each with a chart. They cover all sites, or only the selected site.
+ * Shows the four traffic metrics, each with a chart. They cover all pools, or only the selected pool.
  */
 import { useSignal } from '@preact/signals'
 import type { ComponentChildren } from 'preact'
@@ -7,7 +7,7 @@ import type { Range } from '../../../cluster/api/index.ts'
 import { formatDuration } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
 import { rateBefore } from '../rate-before.ts'
-import { metricsOfPool, hasManySites, openSite } from '../sites.ts'
+import { metricsOfPool, hasManyPools, openPool } from '../pools.ts'
 import { badClass, charts, past, range, report, sample, traffic, wantedRange } from '../state.ts'
 import { amount, RANGE_NAMES, sentence, timeParts } from '../words.ts'
 import { Chart, type ChartLine, pointed } from './chart.tsx'
@@ -20,12 +20,12 @@ const count = (value: number): [string, string] => [amount(value), '']
  * Shows the current traffic metrics. While the user points at a chart, shows the values at that time.
  */
 export function Metrics() {
-  const site = openSite.value
-  const now = site ? metricsOfPool(site.pool.name) : traffic.value?.total
+  const health = openPool.value
+  const now = health ? metricsOfPool(health.pool.name) : traffic.value?.total
   const shown = pointed.value ? pointed.value.point : now && { ...now, ...now.times }
   const { medianMs, p95Ms } = shown ?? {}
   const meanMs = pointed.value || medianMs !== undefined ? undefined : now?.answerMs
-  const isTall = site !== undefined || range.value !== '10m'
+  const isTall = health !== undefined || range.value !== '10m'
   const windowMs = pointed.value ? 0 : (now?.times?.windowMs ?? 0)
   const slowest =
     p95Ms === undefined
@@ -66,10 +66,10 @@ export function Metrics() {
 }
 
 /**
- * Shows which site and which balancers the metrics cover, which data is missing, and the range buttons.
+ * Shows which pool and which balancers the metrics cover, which data is missing, and the range buttons.
  */
 function Heading() {
-  const site = openSite.value
+  const health = openPool.value
   const { balancers = [] } = report.value ?? {}
   const { answer, error } = charts.value
   const missing = sample.value?.missing ?? answer?.missing ?? []
@@ -82,12 +82,12 @@ function Heading() {
   const showsNotes = useSignal(false)
   return (
     <header>
-      {site && (
-        <h2 class={site.level}>
-          <a href={linkTo({})}>{hasManySites.value ? 'All sites' : 'Overview'}</a>
+      {health && (
+        <h2 class={health.level}>
+          <a href={linkTo({})}>{hasManyPools.value ? 'All pools' : 'Overview'}</a>
           <span aria-hidden="true">/</span>
-          {(site.level === 'hurt' || site.level === 'look') && <Mark shape="look" />}
-          <b>{site.pool.title}</b>
+          {(health.level === 'hurt' || health.level === 'look') && <Mark shape="look" />}
+          <b>{health.pool.title}</b>
         </h2>
       )}
       <small>

@@ -3,7 +3,7 @@ import type { HealthReport } from '../../../cluster/api/index.ts'
 import { linkTo } from '../drivers/address.ts'
 import { switchTheme } from '../drivers/tab.ts'
 import { summary } from '../summary.ts'
-import { foundIn, hasManySites, nameOf, openSite, sites } from '../sites.ts'
+import { foundIn, hasManyPools, nameOf, openPool, allPools } from '../pools.ts'
 import {
   contact,
   isDark,
@@ -22,7 +22,7 @@ import { Metrics } from './metrics.tsx'
 import { Hosts, Providers, SharedAddresses, Sinks } from './hosts.tsx'
 import { Changes, Jobs, Labels, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
-import { FoundElsewhere, SiteList } from './site-list.tsx'
+import { FoundElsewhere, PoolList } from './pool-list.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
 
@@ -43,18 +43,18 @@ export function Page() {
 }
 
 function Body({ report }: { report: HealthReport }) {
-  const { view, site } = place.value
+  const { view, pool } = place.value
   const [main, side] =
     view === 'hosts'
       ? hostParts(report)
-      : hasManySites.value && !site
+      : hasManyPools.value && !pool
         ? listParts(report)
         : mapParts(report)
-  if (site !== undefined && openSite.value === undefined)
+  if (pool !== undefined && openPool.value === undefined)
     return (
       <p class="nothing body">
         <span>
-          This balancer {past.value ? 'had' : 'has'} no such site. <a href={linkTo({})}>All sites</a>
+          This balancer {past.value ? 'had' : 'has'} no such pool. <a href={linkTo({})}>All pools</a>
         </span>
       </p>
     )
@@ -71,9 +71,9 @@ function Body({ report }: { report: HealthReport }) {
   )
 }
 
-/** Returns the parts of the page with the traffic map. That page shows one site, or a few sites. */
+/** Returns the parts of the page with the traffic map. That page shows one pool, or a few pools. */
 function mapParts(report: HealthReport) {
-  const pool = openSite.value?.pool
+  const pool = openPool.value?.pool
   return [
     <>
       <Failures pool={pool?.name} />
@@ -92,7 +92,7 @@ function mapParts(report: HealthReport) {
 
 function listParts(report: HealthReport) {
   return [
-    <SiteList key="sites" report={report} />,
+    <PoolList key="pools" report={report} />,
     <>
       <section>
         <h2>Balancers</h2>
@@ -145,7 +145,7 @@ function Top() {
       <b>{name}</b>
       <nav>
         <a href={linkTo({})} aria-current={place.value.view === undefined}>
-          {sites.value.length > 1 ? 'Sites' : 'Site'}
+          {allPools.value.length > 1 ? 'Pools' : 'Pool'}
         </a>
         <a href={linkTo({ view: 'hosts' })} aria-current={place.value.view === 'hosts'}>
           Hosts
@@ -164,7 +164,7 @@ function Top() {
   )
 }
 
-/** Filters all lists. Enter opens the first site or server that is found. Also owns the keys `/` and Esc. */
+/** Filters all lists. Enter opens the first pool or server that is found. Also owns the keys `/` and Esc. */
 function Search() {
   const input = useRef<HTMLInputElement>(null)
   useEffect(() => {
@@ -184,9 +184,9 @@ function Search() {
     if (event.key !== 'Enter') return
     const found = report.value?.pools.flatMap(foundIn) ?? []
     const exact = found.find(server => nameOf(server) === search.value.trim())
-    const site = sites.value.find(({ pool }) => isFound(pool.title))
+    const pool = allPools.value.find(health => isFound(health.pool.title))?.pool
     const server = exact ?? found[0]
-    if (site && !exact) location.hash = linkTo({ site: site.pool.name })
+    if (pool && !exact) location.hash = linkTo({ pool: pool.name })
     else if (server) openCard(server.id)
   }
   return (
@@ -194,8 +194,8 @@ function Search() {
       ref={input}
       class="tool find"
       type="search"
-      placeholder={hasManySites.value ? 'Find a site' : 'Find a server'}
-      aria-label="Find a server, a site, a container or a Compose service"
+      placeholder={hasManyPools.value ? 'Find a pool' : 'Find a server'}
+      aria-label="Find a server, a pool, a container or a Compose service"
       title="Key: /"
       value={search.value}
       onInput={event => (search.value = event.currentTarget.value)}

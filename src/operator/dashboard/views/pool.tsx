@@ -1,7 +1,7 @@
 import type { TrafficMetrics, ReportServer, ScaleReport } from '../../../cluster/api/index.ts'
 import { placesOf } from '../../../cluster/api/scale-text.ts'
 import { linkTo } from '../drivers/address.ts'
-import { foundIn, hasManySites, nameOf, openSite, type Site } from '../sites.ts'
+import { foundIn, hasManyPools, nameOf, openPool, type PoolHealth } from '../pools.ts'
 import { badClass, isFaultNew, report, traffic } from '../state.ts'
 import { amount, timeParts } from '../words.ts'
 import { openCard, openId } from './card.tsx'
@@ -11,21 +11,21 @@ import { Mark, shapeOf } from './mark.tsx'
  * The maximum number of server rows of a pool, in each view. In a larger pool, only the servers that
  * need attention or take no traffic get a row. The other servers are shown as dots.
  */
-const ROWS_MAX = { overview: 6, site: 16 }
+const ROWS_MAX = { overview: 6, pool: 16 }
 
-export function Pool({ site }: { site: Site }) {
-  const { pool, level, state } = site
+export function Pool({ health }: { health: PoolHealth }) {
+  const { pool, level, state } = health
   const scale = report.value?.scale?.filter(report => report.pool === pool.name) ?? []
   const found = foundIn(pool)
-  const rowsMax = openSite.value ? ROWS_MAX.site : ROWS_MAX.overview
+  const rowsMax = openPool.value ? ROWS_MAX.pool : ROWS_MAX.overview
   const rows = found.length > rowsMax ? unusualOf(found).slice(0, rowsMax) : found
   const dots = found.filter(server => !rows.includes(server))
-  const isNew = pool.servers.length + scale.length === 0 && !hasManySites.value && level !== 'hurt'
+  const isNew = pool.servers.length + scale.length === 0 && !hasManyPools.value && level !== 'hurt'
   return (
     <div class="pool">
       <h2>
-        {openSite.value ? <span>Servers</span> : <a href={linkTo({ site: pool.name })}>{pool.title}</a>}
-        <small class={site.isServing ? '' : `none ${level}`}>{state}</small>
+        {openPool.value ? <span>Servers</span> : <a href={linkTo({ pool: pool.name })}>{pool.title}</a>}
+        <small class={health.isServing ? '' : `none ${level}`}>{state}</small>
       </h2>
       {scale.map(report => (
         <Replicas key={report.name} report={report} title={pool.name} />

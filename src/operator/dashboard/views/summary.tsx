@@ -2,7 +2,7 @@ import type { HealthReport } from '../../../cluster/api/index.ts'
 import { shorten } from '../../../base/tools/format.ts'
 import { setMute } from '../drivers/mutes.ts'
 import { summary } from '../summary.ts'
-import { hasManySites, isMuted, mayMute, troubledSites } from '../sites.ts'
+import { hasManyPools, isMuted, mayMute, troubledPools } from '../pools.ts'
 import { contact, isLive, mutes, nowMs, past, place, report } from '../state.ts'
 import { clock, moment, sentence } from '../words.ts'
 import { openCard } from './card.tsx'
@@ -37,7 +37,7 @@ export function Summary() {
   ]
   const isQuiet = status === 'degraded' && isMuted(title)
   const next = isLive.value && !isQuiet ? report.value?.next : undefined
-  const isSmall = hasManySites.value || title.length + impact.length > LARGE_CHARACTERS_MAX
+  const isSmall = hasManyPools.value || title.length + impact.length > LARGE_CHARACTERS_MAX
   const isTrusted = past.value !== undefined || contact.value === 'live'
   return (
     <>
@@ -82,12 +82,12 @@ function Mute({ title }: { title: string }) {
 }
 
 /**
- * Lists the alerts that are not already shown elsewhere: in the summary, in an expanded site, or in the
+ * Lists the alerts that are not already shown elsewhere: in the summary, in an expanded pool, or in the
  * list of refused containers.
  */
 function OtherAlerts({ report: { alerts } }: { report: HealthReport }) {
-  const isOverview = !place.value.site && !place.value.view
-  const shownIds = (isOverview && hasManySites.value ? troubledSites.value : []).flatMap(({ pool }) =>
+  const isOverview = !place.value.pool && !place.value.view
+  const shownIds = (isOverview && hasManyPools.value ? troubledPools.value : []).flatMap(({ pool }) =>
     pool.servers.map(({ id }) => id),
   )
   const all = alerts.filter(

@@ -174,7 +174,7 @@ function rootOf(alert: Alert): Alert {
  */
 function capitalize(sentence: string): string {
   return sentence.replace(
-    /^(the|this|that|an?|pool|site|container|balancer|somebody|no|all|for|in) /,
+    /^(the|this|that|an?|pool|container|balancer|somebody|no|all|for|in) /,
     word => word.charAt(0).toUpperCase() + word.slice(1),
   )
 }

@@ -130,12 +130,11 @@ export function titleOf({ titles }: Pick<Facts, 'titles'>, pool: string): string
 }
 
 /**
- * Names a pool for a sentence: `pool web`. A pool that container labels have made is called by its site:
- * `site shop.example.org`.
+ * Names a pool for a sentence: `pool web`. A pool that container labels have made is called by its title:
+ * `pool shop.example.org`.
  */
 export function poolText(facts: Pick<Facts, 'titles'>, pool: string | undefined): string | undefined {
-  if (pool === undefined) return undefined
-  return facts.titles?.has(pool) ? `site ${titleOf(facts, pool)}` : `pool ${pool}`
+  return pool === undefined ? undefined : `pool ${titleOf(facts, pool)}`
 }
 
 /** Returns the pools of the server, service or member, even if it is not ready. */

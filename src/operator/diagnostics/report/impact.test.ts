@@ -220,7 +220,7 @@ test('`outage` ends 10 s after the last failed request, although the pool stays 
   )
 })
 
-test('a small site that fails is `outage`, also beside a large one that is well', () => {
+test('a small pool that fails is `outage`, also beside a large one that is well', () => {
   const { after } = balancer()
   const second = { requests: 1_000, blog: { requests: 1, failed: 1 } }
   expect(after(3, second)).toBe('outage: 3 requests failed. Pool blog has errors.')
@@ -485,7 +485,7 @@ test('the advised command never has a name that a shell would run', () => {
 
 test("another balancer's words cannot put a terminal's code into the summary", () => {
   const code = 'a\u001b[2J\u202e'
-  const texts = { balancer: code, title: code, detail: code, site: code, backup: code, unseen: code }
+  const texts = { balancer: code, title: code, detail: code, pool: code, backup: code, unseen: code }
   for (const impact of ['down', 'backup', 'unsure', 'failing', 'none'] as const) {
     const hostile = { ...NO_IMPACT, ...texts, impact, failed: 1, didUsersNotice: true }
     const { title, impact: users, detail } = summaryOf([{ ...NO_IMPACT, balancer: 'lb' }, hostile])

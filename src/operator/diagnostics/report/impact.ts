@@ -28,7 +28,7 @@ export interface BalancerImpact extends ImpactTally {
    * The display name of the pool whose requests are counted. Empty if `title` already names that pool,
    * or if the balancer has only one pool.
    */
-  readonly site: string
+  readonly pool: string
   /** The name of the backup server that stands in for the pool's servers. Empty if there is none. */
   readonly backup: string
   /**
@@ -48,7 +48,7 @@ export const NO_IMPACT: BalancerImpact = {
   impact: 'none',
   title: '',
   detail: '',
-  site: '',
+  pool: '',
   backup: '',
   unseen: '',
   evidence: 'nothing',
@@ -397,7 +397,7 @@ export class ImpactTracker {
       ...NO_IMPACT,
       ...tallyOf(incidents),
       evidence: state.evidence,
-      site: pools.length === 1 ? siteOf(pools[0], cause, facts) : '',
+      pool: pools.length === 1 ? poolTitleOf(pools[0], cause, facts) : '',
       backup: incidents.findLast(({ backup }) => backup)?.backup ?? '',
       unseen: incidents.find(({ unseen }) => unseen)?.unseen ?? '',
       hasFailedLast: pools.some(pool => pool !== undefined && this.traffic.hasFailedLast(pool)),
@@ -443,7 +443,7 @@ function impactOfRequests(outcome: PoolOutcome, isEmpty: boolean): Impact | unde
 }
 
 /** Returns the name of the pool for the sentence about users. Empty if the title names it, or if it is the only one. */
-function siteOf(pool: string | undefined, { alerts }: Cause, facts: Facts): string {
+function poolTitleOf(pool: string | undefined, { alerts }: Cause, facts: Facts): string {
   const isNamed = alerts.some(({ subject }) => subject === pool)
   return pool === undefined || isNamed || facts.pools.length < 2 ? '' : titleOf(facts, pool)
 }

@@ -117,9 +117,9 @@ type Sum = ReturnType<typeof sumOfBalancers>
 function sumOfBalancers(worst: NamedImpact, all: readonly NamedImpact[]) {
   const meets = (sinceMs = 0, untilMs = Number.POSITIVE_INFINITY) =>
     untilMs + APART_MS >= (worst.sinceMs ?? 0) && sinceMs - APART_MS <= (worst.untilMs ?? sinceMs)
-  const isSame = ({ didUsersNotice, site, sinceMs, untilMs }: NamedImpact) =>
+  const isSame = ({ didUsersNotice, pool, sinceMs, untilMs }: NamedImpact) =>
     didUsersNotice &&
-    (site === worst.site || site === '' || worst.site === '') &&
+    (pool === worst.pool || pool === '' || worst.pool === '') &&
     meets(sinceMs, untilMs)
   const hurt = worst.didUsersNotice ? all.filter(other => other === worst || isSame(other)) : []
   // A new agent has lost the counts of the previous one, too.
@@ -150,7 +150,7 @@ function usersText(sum: Sum): string {
   const { impact, backup, unseen, evidence } = sum
   if (IMPACTS[impact].isOutage) return say`No request gets through${ifKnown` ${sum.through}`}.`
   if (impact === 'backup')
-    return say`Visitors${ifKnown` of ${sum.site}`} get the backup server ${backup}.`
+    return say`Visitors${ifKnown` of ${sum.pool}`} get the backup server ${backup}.`
   if (impact === 'idle')
     return (
       ifKnown`The next request goes to the backup server ${backup}.` ||
@@ -168,8 +168,8 @@ function usersText(sum: Sum): string {
   return impact === 'slow' ? 'No request fails, but some are slow.' : UNAFFECTED[evidence]
 }
 
-function failedText({ failed, site, uncounted }: Sum): string {
-  return say`${uncounted === '' ? '' : 'At least '}${formatCount(failed, 'request')}${ifKnown` for ${site}`} failed`
+function failedText({ failed, pool, uncounted }: Sum): string {
+  return say`${uncounted === '' ? '' : 'At least '}${formatCount(failed, 'request')}${ifKnown` for ${pool}`} failed`
 }
 
 /** Returns for example `Users waited for 4 s`. Empty if nothing was counted. */

@@ -43,7 +43,7 @@ export function evidenceOf(facts: Facts, isWell: boolean): WhyEvidence[] {
     isAboutNode ||
     name === searchTerm ||
     subjects.some(subject => subject.name === name || subject.address === name)
-  // Who asks about a whole site, or about a host that is well, does not want a page for each healthy server.
+  // Who asks about a whole pool or site, or about a host that is well, does not want a page for each healthy server.
   const isAboutSite = facts.pools.some(({ name }) => name === searchTerm) || facts.routes?.length
   const hasSeveralServers = new Set(facts.servers.map(({ address }) => address)).size > 1
   const allMax = isAboutSite || (isWell && hasSeveralServers) ? 1 : SHOW_ALL_MAX

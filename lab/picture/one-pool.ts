@@ -9,7 +9,7 @@ const SERVERS = ['web-1', 'web-2', 'web-3']
 /** Logs of other hosts need a key. */
 const RING = { encrypt: 'c2l4dGVlbiBieXRlIGtleQ==' }
 
-export async function oneSite(scope: Scope): Promise<Scene> {
+export async function onePool(scope: Scope): Promise<Scene> {
   const tier = scope.use(await Tier.open())
   const dashboard = { listen: `${tier.ip(1)}:7375`, name: 'Shop', colour: '#6d4bb0' }
   const balancer = tier.balancer(RING, { dashboard }, LONG_TIMEOUT_CHECK)

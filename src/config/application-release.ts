@@ -1,4 +1,4 @@
-/** Makes each host's part of a release from a site's file. Pure. */
+/** Makes each host's part of a release from the application's file. Pure. */
 import { messageOf, parseEnvFile } from '../base/tools/index.ts'
 import { fullNameOf } from '../cluster/tags/tags.ts'
 import { pairs } from '../host/supervisor/schema.ts'
@@ -10,11 +10,11 @@ import { assertNoProblems, type ConfigProblem } from './problems.ts'
 import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
 import { isRecord } from './settings.ts'
-import { labelOf, type Site, type SiteService } from './site-file.ts'
+import { labelOf, type ApplicationSpec, type ApplicationService } from './application-file.ts'
 import { EMPTY_SOURCE, type Path } from './text-file.ts'
 import { substitute, type Variables } from './variables.ts'
 
-/** A host of the site, as its agent describes it. */
+/** A host of the application, as its agent describes it. */
 export interface PlacedHost {
   readonly destination: string
   /** Its address in the ring. Undefined for a skipped host whose address nobody knows. */
@@ -40,32 +40,32 @@ const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true
 
 /**
  * Replaces the variables in `env`, `domains` and `notify`, reads each `env_file`, and checks all settings.
- * @param readText reads a file beside the site's file
- * @returns the site with its secrets, and the values that no output may show
+ * @param readText reads a file beside the application's file
+ * @returns the application with its secrets, and the values that no output may show
  * @throws ConfigError with all problems
  */
 export function withSecrets(
-  site: Site,
+  application: ApplicationSpec,
   variables: Variables,
   readText: (path: string) => string,
-): { readonly site: Site; readonly secrets: readonly string[] } {
+): { readonly application: ApplicationSpec; readonly secrets: readonly string[] } {
   const problems: ConfigProblem[] = []
   const report: Report = (path, message) =>
     problems.push({
       path: path.join('.'),
       message: `${path.join('.')}: ${message}`,
-      ...site.place(path),
+      ...application.place(path),
     })
-  // A staging site must not get the database of production by an oversight.
+  // Staging must not get the database of production by an oversight.
   const refuseInherited = (path: Path) => {
-    if (site.isInherited(path))
+    if (application.isInherited(path))
       report(
         path,
-        `${site.name} inherits no secret. Set it in the file that you give with -f, to its own value or to the same one`,
+        `${application.name} inherits no secret. Set it in the file that you give with -f, to its own value or to the same one`,
       )
   }
   const secrets: string[] = []
-  const services = site.services.map(service => {
+  const services = application.services.map(service => {
     const at = (key: string) => ['services', service.name, key]
     const { env_file, environment, env, ...others } = service.settings
     const all: Record<string, string> = {}
@@ -93,7 +93,7 @@ export function withSecrets(
     checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
     return { ...service, domains, settings: { ...others, env: all } }
   })
-  const sections = { ...site.sections }
+  const sections = { ...application.sections }
   if (typeof sections['notify'] === 'string') {
     // The balancer sets these variables for each message.
     const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
@@ -102,47 +102,47 @@ export function withSecrets(
     )
   }
   assertNoProblems(problems)
-  const complete = { ...site, sections, services }
-  const hosts = site.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
-  for (const host of hosts) assertValid(site, releaseFor(complete, host, hosts, '0'.repeat(12)))
-  return { site: complete, secrets }
+  const complete = { ...application, sections, services }
+  const hosts = application.hosts.map(({ destination }) => ({ ...ANY_HOST, destination }))
+  for (const host of hosts) assertValid(application, releaseFor(complete, host, hosts, '0'.repeat(12)))
+  return { application: complete, secrets }
 }
 
 /**
  * Returns one host's part of a release.
- * @param hosts all hosts of the site
+ * @param hosts all hosts of the application
  * @param build the id of the folder with the code and the images
  */
 export function releaseFor(
-  site: Site,
+  application: ApplicationSpec,
   host: PlacedHost,
   hosts: readonly PlacedHost[],
   build: string,
 ): Release {
-  const folder = pathsOf(host.stateDir, site.name).build(build)
+  const folder = pathsOf(host.stateDir, application.name).build(build)
   const ipsOf = (destinations: readonly string[]) =>
     hosts
       .flatMap(({ destination, ip }) => (destinations.includes(destination) ? (ip ?? []) : []))
       .sort()
-  const own = site.services.filter(service => service.hosts.includes(host.destination))
+  const own = application.services.filter(service => service.hosts.includes(host.destination))
   const allIps = ipsOf(hosts.map(({ destination }) => destination))
   const services = own.map(service => [
-    fullNameOf(site.name, service.name),
-    settingsOf(site, service, host, build, allIps),
+    fullNameOf(application.name, service.name),
+    settingsOf(application, service, host, build, allIps),
   ])
   const { balancer, notify, acme, ...sections } = resolvePaths(
-    site.sections,
+    application.sections,
     [FileSchema],
     `${folder}/${CODE}`,
   ) as Settings
-  const ofBalancer = { balancer: balancerOf(site, balancer, ipsOf), notify, acme }
+  const ofBalancer = { balancer: balancerOf(application, balancer, ipsOf), notify, acme }
   // JSON leaves out what is undefined, as the file on the host does.
   const settings = {
     ...sections,
     ...(host.isBalancer && ofBalancer),
     services: Object.fromEntries(services),
   }
-  const databases = own.filter(isDatabase).map(({ name }) => fullNameOf(site.name, name))
+  const databases = own.filter(isDatabase).map(({ name }) => fullNameOf(application.name, name))
   const ips = Object.fromEntries(hosts.map(({ destination, ip }) => [labelOf(destination), ip]))
   return JSON.parse(JSON.stringify({ build, hosts: ips, databases, settings })) as Release
 }
@@ -150,18 +150,18 @@ export function releaseFor(
 /** The folder in a build that has the code as it has arrived. Only root can change it. */
 export const CODE = 'sent/code'
 
-export function buildPlanFor(site: Site, host: PlacedHost, build: string): BuildPlan {
-  const folder = pathsOf(host.stateDir, site.name).build(build)
+export function buildPlanFor(application: ApplicationSpec, host: PlacedHost, build: string): BuildPlan {
+  const folder = pathsOf(host.stateDir, application.name).build(build)
   const commands = new Map<string, BuildPlan['commands'][number]>()
   const images: Record<string, string> = {}
   const assets: Record<string, BuildPlan['assets'][string]> = {}
-  for (const service of site.services.filter(({ hosts }) => hosts.includes(host.destination))) {
-    const { cwd, env } = settingsOf(site, service, host, build, []) as {
+  for (const service of application.services.filter(({ hosts }) => hosts.includes(host.destination))) {
+    const { cwd, env } = settingsOf(application, service, host, build, []) as {
       cwd: string
       env: Record<string, string>
     }
     const { name, build: command, assets: path } = service
-    const image = imageOf(site, service, build)
+    const image = imageOf(application, service, build)
     if (image !== undefined) images[image.builtAs] = image.name
     if (typeof command === 'string' && !commands.has(`${cwd} ${command}`))
       commands.set(`${cwd} ${command}`, { command, cwd, env })
@@ -179,34 +179,38 @@ export function buildPlanFor(site: Site, host: PlacedHost, build: string): Build
  * Returns the image that a service's Dockerfile gives. Services with the same `build` share one.
  * @returns `builtAs`: the first such service
  */
-export function imageOf(site: Site, { build: how }: SiteService, build: string) {
-  const first = site.services.find(other => JSON.stringify(other.build) === JSON.stringify(how))
+export function imageOf(
+  application: ApplicationSpec,
+  { build: how }: ApplicationService,
+  build: string,
+) {
+  const first = application.services.find(other => JSON.stringify(other.build) === JSON.stringify(how))
   if (typeof how !== 'object' || first === undefined) return undefined
-  const name = `${OWN_IMAGES}/${site.name}/${first.name.toLowerCase().replace(/[_-]+/g, '-')}:${build}`
+  const name = `${OWN_IMAGES}/${application.name}/${first.name.toLowerCase().replace(/[_-]+/g, '-')}:${build}`
   return { name, builtAs: first.name, ...how }
 }
 
-export function isContainer({ build, settings }: SiteService): boolean {
+export function isContainer({ build, settings }: ApplicationService): boolean {
   return typeof build === 'object' || settings['image'] !== undefined
 }
 
-function isDatabase({ settings }: SiteService): boolean {
+function isDatabase({ settings }: ApplicationService): boolean {
   return settings['image'] !== undefined && ((settings['volumes'] ?? []) as string[]).some(isWritable)
 }
 
 /** Returns the name of a service's pool, as the application's file has it. */
-export function poolOf({ name, domains, settings }: SiteService): string | undefined {
+export function poolOf({ name, domains, settings }: ApplicationService): string | undefined {
   return (settings['pool'] as string | undefined) ?? (domains && name)
 }
 
 function settingsOf(
-  site: Site,
-  service: SiteService,
+  application: ApplicationSpec,
+  service: ApplicationService,
   host: PlacedHost,
   build: string,
   allIps: readonly string[],
 ): Settings {
-  const paths = pathsOf(host.stateDir, site.name)
+  const paths = pathsOf(host.stateDir, application.name)
   const folder = paths.build(build)
   const { settings: written, domains = [], assets } = service
   const pool = poolOf(service)
@@ -223,7 +227,7 @@ function settingsOf(
         }
       : {
           ...written,
-          pool: fullNameOf(site.name, pool),
+          pool: fullNameOf(application.name, pool),
           ready: hasOwnCheck ? ready : { http: '/', host: name, ...ready },
         }
   const resolved = (settings: Settings, base: string) =>
@@ -234,19 +238,23 @@ function settingsOf(
     ).services.settings
   if (!isContainer(service)) {
     const env = { DATA_DIR: paths.data, ...(written['env'] as object) }
-    const defaults = { cwd: '.', user: userOf(site.name), ...(pool !== undefined && { port: 'auto' }) }
+    const defaults = {
+      cwd: '.',
+      user: userOf(application.name),
+      ...(pool !== undefined && { port: 'auto' }),
+    }
     return resolved({ ...defaults, ...common, env }, `${folder}/app`)
   }
   // Named volumes and networks get the application's name, so two applications share none by chance.
   const own = (key: string) =>
     ((written[key] ?? []) as string[]).map(item =>
-      /^\w/.test(item) ? fullNameOf(site.name, item) : item,
+      /^\w/.test(item) ? fullNameOf(application.name, item) : item,
     )
   const volumes = [
     ...own('volumes'),
     ...(assets === undefined ? [] : [`${folder}/served/${service.name}:${assets}:ro`]),
   ]
-  const image = imageOf(site, service, build)?.name ?? written['image']
+  const image = imageOf(application, service, build)?.name ?? written['image']
   const lists = {
     volumes: volumes.length > 0 ? volumes : undefined,
     networks: written['networks'] && own('networks'),
@@ -256,14 +264,14 @@ function settingsOf(
 
 /** Adds a pool for each service with domains, and gives the application's name to each pool. */
 function balancerOf(
-  site: Site,
+  application: ApplicationSpec,
   written: unknown,
   ipsOf: (destinations: readonly string[]) => string[],
 ): Settings {
   const given = isRecord(written) ? written : {}
   const pools = { ...(isRecord(given['pools']) && given['pools']) } as Record<string, Settings | null>
-  for (const pool of new Set(site.services.flatMap(service => poolOf(service) ?? []))) {
-    const services = site.services.filter(service => poolOf(service) === pool)
+  for (const pool of new Set(application.services.flatMap(service => poolOf(service) ?? []))) {
+    const services = application.services.filter(service => poolOf(service) === pool)
     const domains = services.flatMap(service => service.domains ?? [])
     pools[pool] = {
       domains,
@@ -272,18 +280,23 @@ function balancerOf(
     }
   }
   const renamed = (value: unknown, key: string): unknown => {
-    if (key === 'pool' && typeof value === 'string') return fullNameOf(site.name, value)
+    if (key === 'pool' && typeof value === 'string') return fullNameOf(application.name, value)
     if (Array.isArray(value)) return value.map(item => renamed(item, ''))
     if (!isRecord(value) || key === 'data') return value
     const entries = Object.entries(value).map(([name, child]) =>
-      key === 'pools' ? [fullNameOf(site.name, name), child ?? {}] : [name, renamed(child, name)],
+      key === 'pools'
+        ? [fullNameOf(application.name, name), child ?? {}]
+        : [name, renamed(child, name)],
     )
     return Object.fromEntries(entries)
   }
   return renamed({ ...given, pools }, '') as Settings
 }
 
-function checkService(service: SiteService, report: (key: string, message: string) => void): void {
+function checkService(
+  service: ApplicationService,
+  report: (key: string, message: string) => void,
+): void {
   const { build, assets, hosts, settings } = service
   const { image, command, user, port, volumes = [] } = settings
   if (image !== undefined && build !== undefined)
@@ -307,13 +320,13 @@ function checkService(service: SiteService, report: (key: string, message: strin
 }
 
 /** Checks one host's settings, and points to the lines that the user has written. */
-function assertValid(site: Site, { settings }: Release): void {
-  const prefix = fullNameOf(site.name, '')
+function assertValid(application: ApplicationSpec, { settings }: Release): void {
+  const prefix = fullNameOf(application.name, '')
   const place = (path: Path, wrongKey?: string) => {
     const own = path.map(key =>
       String(key).startsWith(prefix) ? String(key).slice(prefix.length) : key,
     )
-    return site.place(own[3] === 'domains' ? ['services', ...own.slice(2, 4)] : own, wrongKey)
+    return application.place(own[3] === 'domains' ? ['services', ...own.slice(2, 4)] : own, wrongKey)
   }
   const source = { ...EMPTY_SOURCE, value: settings, place }
   // The settings of a balancer can depend on those of its operator. So each host checks them later.

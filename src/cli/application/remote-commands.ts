@@ -5,12 +5,12 @@ import type { Command, OptionValues } from 'commander'
 import { formatAddress, hintFor, joinNames, shell } from '../../base/tools/index.ts'
 import type { NewKey } from '../../cluster/api/index.ts'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
-import { findHost, poolOf, type Site } from '../../config/site.ts'
+import { findHost, poolOf, type ApplicationSpec } from '../../config/application.ts'
 import { type Remote, splitAtDashes } from '../options/command-spec.ts'
 import { interruptSignal, print, printMessage } from '../output/output.ts'
 import { printable, printableLines } from '../output/table.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { filesWithOwnHosts, loadSite, secondFileOf, SITE_FILE } from './files.ts'
+import { filesWithOwnHosts, loadApplication, secondFileOf, APPLICATION_FILE } from './files.ts'
 import { Session } from './session.ts'
 import type { Connection } from './ssh.ts'
 
@@ -19,10 +19,10 @@ import type { Connection } from './ssh.ts'
  * @throws UsageError or ConfigError before anything is changed; an error if no host answers
  */
 export async function runRemotely(command: Command, remote: Remote): Promise<void> {
-  const site = loadSite(command.opts())
-  const words = remoteWordsOf(command, remote, site)
+  const application = loadApplication(command.opts())
+  const words = remoteWordsOf(command, remote, application)
   using session = new Session()
-  const connection = await session.connectAny(hostsFor(command, remote, site), problem =>
+  const connection = await session.connectAny(hostsFor(command, remote, application), problem =>
     printMessage(printableLines(problem)),
   )
   // The root folder has no application's file, so the command stays on that host.
@@ -36,14 +36,18 @@ export async function runRemotely(command: Command, remote: Remote): Promise<voi
  * Returns the command as the host must get it: with the names that services have there.
  * @throws UsageError if the command changes something, and may be meant for another application
  */
-export function remoteWordsOf(command: Command, remote: Remote, site: Site): string[] {
+export function remoteWordsOf(
+  command: Command,
+  remote: Remote,
+  application: ApplicationSpec,
+): string[] {
   const options = command.opts()
   const [first, ...others] = command.args
-  const name = first !== undefined && remote.takesService ? nameOnHosts(first, site) : first
+  const name = first !== undefined && remote.takesService ? nameOnHosts(first, application) : first
   const changes = remote.changes?.(options, command.args)
-  if (changes === 'service' && name !== undefined) refuseForeignService(name, site)
+  if (changes === 'service' && name !== undefined) refuseForeignService(name, application)
   if (changes === 'cluster') refuseUnclearCluster(options)
-  const flags = typedOptionsOf(command, site)
+  const flags = typedOptionsOf(command, application)
   const namesHost = (options['host'] ?? options['on']) !== undefined || first?.includes(':')
   if (remote.allHosts && !namesHost && !options['allHosts']) flags.push('--all-hosts')
   const args = name === undefined ? [] : [name, ...others]
@@ -53,36 +57,38 @@ export function remoteWordsOf(command: Command, remote: Remote, site: Site): str
 }
 
 /** Returns the options that the user has typed, except those that choose the application and its host. */
-function typedOptionsOf(command: Command, site: Site): string[] {
+function typedOptionsOf(command: Command, application: ApplicationSpec): string[] {
   return command.options.flatMap(option => {
     const key = option.attributeName()
     if (command.getOptionValueSource(key) !== 'cli' || key === 'file' || key === 'host') return []
     if (!option.required) return `${option.long}`
     const values = [command.getOptionValue(key) as string | string[]].flat()
-    return values.map(value => `${option.long}=${key === 'pool' ? nameOnHosts(value, site) : value}`)
+    return values.map(
+      value => `${option.long}=${key === 'pool' ? nameOnHosts(value, application) : value}`,
+    )
   })
 }
 
 /** Adds the application's name to a service, a replica such as `web.2`, or a pool. Other names stay. */
-function nameOnHosts(name: string, site: Site): string {
-  const isOwn = site.services.some(service =>
+function nameOnHosts(name: string, application: ApplicationSpec): string {
+  const isOwn = application.services.some(service =>
     [service.name, poolOf(service)].includes(name.replace(/\.\d+$/, '')),
   )
-  return isOwn ? fullNameOf(site.name, name) : name
+  return isOwn ? fullNameOf(application.name, name) : name
 }
 
 /**
  * The hints of a host name a service with its application, such as `shop-staging_web`. So a hint about
  * staging ends here if the user has left `--file` out.
  */
-function refuseForeignService(name: string, site: Site): void {
-  if (name.startsWith(fullNameOf(site.name, ''))) return
+function refuseForeignService(name: string, application: ApplicationSpec): void {
+  if (name.startsWith(fullNameOf(application.name, ''))) return
   const hint = hintFor(
     name,
-    site.services.map(service => service.name),
+    application.services.map(service => service.name),
   )
   throw new UsageError(
-    `${site.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's folder"}`,
+    `${application.name} has no service ${printable(name)}, so nothing was changed${hint || ". For another application, add its --file, or go to that application's folder"}`,
   )
 }
 
@@ -90,25 +96,25 @@ function refuseForeignService(name: string, site: Site): void {
 function refuseUnclearCluster(options: OptionValues): void {
   const others = secondFileOf(options) === undefined ? filesWithOwnHosts() : []
   if (others.length === 0) return
-  const choices = [SITE_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
+  const choices = [APPLICATION_FILE, ...others].map(file => shell`--file ${file}`).join(' or ')
   throw new UsageError(
-    `nothing was changed, because ${joinNames([SITE_FILE, ...others])} each have their own hosts. To say which you mean, add ${choices}`,
+    `nothing was changed, because ${joinNames([APPLICATION_FILE, ...others])} each have their own hosts. To say which you mean, add ${choices}`,
   )
 }
 
 /** Returns the hosts to try, in order. Balancers know most, so they come first. @throws UsageError */
-function hostsFor(command: Command, remote: Remote, site: Site): readonly string[] {
-  const all = site.hosts.map(({ destination }) => destination)
+function hostsFor(command: Command, remote: Remote, application: ApplicationSpec): readonly string[] {
+  const all = application.hosts.map(({ destination }) => destination)
   const { host } = command.opts<{ host?: string }>()
   if (host !== undefined) {
     const chosen = findHost(all, host)
     if (chosen === undefined) throw new UsageError(`--host: ${host} is none of ${all.join(', ')}`)
     return [chosen]
   }
-  const name = nameOnHosts(command.args[0] ?? '', site)
-  const service = site.services.find(other => fullNameOf(site.name, other.name) === name)
+  const name = nameOnHosts(command.args[0] ?? '', application)
+  const service = application.services.find(other => fullNameOf(application.name, other.name) === name)
   if (remote.needsServiceHost && service !== undefined) return service.hosts
-  return [...new Set([...(site.balancers ?? []), ...all])]
+  return [...new Set([...(application.balancers ?? []), ...all])]
 }
 
 /** Prints a link that leads through the connection, and keeps that open. */

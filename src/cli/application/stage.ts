@@ -8,7 +8,7 @@ import { makeDirectory, poll, systemClock, VERSION, writeFileAtomic } from '../.
 import { AgentUnreachableError, apiRequest, type RequestOf } from '../../cluster/api/index.ts'
 import type { DeployReport } from '../../replicas/deploy/answers.ts'
 import { isBalancer } from '../../cluster/tags/tags.ts'
-import type { BuildPlan } from '../../config/site.ts'
+import type { BuildPlan } from '../../config/application.ts'
 import { readRelease } from '../../replicas/applications/index.ts'
 import { Id, type Release } from '../../replicas/applications/schema.ts'
 import { askThrough, waitForRollout } from '../../replicas/deploy/client.ts'

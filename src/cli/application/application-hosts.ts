@@ -18,7 +18,7 @@ import {
   labelOf,
   type PlacedHost,
   releaseFor,
-} from '../../config/site.ts'
+} from '../../config/application.ts'
 import { mkdtempSync } from 'node:fs'
 import { fullNameOf } from '../../cluster/tags/tags.ts'
 import { EMPTY_RELEASE, type Release, userOf } from '../../replicas/applications/schema.ts'
@@ -58,7 +58,7 @@ export interface Target {
 const UPLOADS_AT_ONCE = 4
 
 /** Knows the hosts of one deploy, and brings them what they lack. */
-export class SiteHosts {
+export class ApplicationHosts {
   readonly #work: HostWork
   readonly #skipped: readonly string[]
   #found: readonly FoundHost[]
@@ -70,8 +70,12 @@ export class SiteHosts {
   }
 
   /** Asks all hosts that are not skipped. Changes nothing. @throws an error with the problems of all hosts */
-  static async find(session: Session, skipped: readonly string[], work: HostWork): Promise<SiteHosts> {
-    const wanted = work.site.hosts.filter(({ destination }) => !skipped.includes(destination))
+  static async find(
+    session: Session,
+    skipped: readonly string[],
+    work: HostWork,
+  ): Promise<ApplicationHosts> {
+    const wanted = work.application.hosts.filter(({ destination }) => !skipped.includes(destination))
     if (wanted.length === 0) throw new UsageError('--skip leaves no host')
     const connections = await session.connectAll(wanted.map(({ destination }) => destination))
     const labeled = wanted.map(host => ({ ...host, label: labelOf(host.destination) }))
@@ -81,12 +85,12 @@ export class SiteHosts {
         return await survey(host, connection, work)
       const hasOthers = [...connections.values()].some(other => !(other instanceof Error))
       throw new Error(
-        `${connection?.message}${hasOthers ? shell`\nTo go on without it: muster deploy --skip ${host.label}` + fileOptionOf(work.site) : ''}`,
+        `${connection?.message}${hasOthers ? shell`\nTo go on without it: muster deploy --skip ${host.label}` + fileOptionOf(work.application) : ''}`,
       )
     })
-    const hosts = new SiteHosts(found, skipped, work)
+    const hosts = new ApplicationHosts(found, skipped, work)
     await onEach(found, async host => {
-      const problems = problemsOf(host, hosts.isBalancer(host), work.site)
+      const problems = problemsOf(host, hosts.isBalancer(host), work.application)
       if (problems.length > 0) throw new Error(problems.join('\n'))
     })
     const problem = ringProblemOf(found)
@@ -104,9 +108,9 @@ export class SiteHosts {
     )
   }
 
-  /** A host that is a balancer always gets the pools. Otherwise it would answer the site's requests with errors. */
+  /** A host that is a balancer always gets the pools. Otherwise it would answer the application's requests with errors. */
   isBalancer({ destination, muster }: FoundHost): boolean {
-    const { balancers, hosts } = this.#work.site
+    const { balancers, hosts } = this.#work.application
     if (muster?.agent?.isBalancer === true || balancers?.includes(destination) === true) return true
     const hasOne = this.members.some(({ agent }) => agent.members.some(member => member.isBalancer))
     return balancers === undefined && !hasOne && destination === hosts[0]?.destination
@@ -118,8 +122,8 @@ export class SiteHosts {
 
   /** Installs Muster and the packages, and makes each new host a member. Running agents are upgraded one by one. */
   async setUp(): Promise<void> {
-    const { site } = this.#work
-    const packagesOf = (host: FoundHost) => missingPackages(host, this.isBalancer(host), site)
+    const { application } = this.#work
+    const packagesOf = (host: FoundHost) => missingPackages(host, this.isBalancer(host), application)
     const lacking = this.#found.filter(host => needsMuster(host) || packagesOf(host).length > 0)
     const isNew = ({ muster }: FoundHost) => muster?.agent === undefined
     if (this.#skipped.length > 0 && this.#found.every(isNew))
@@ -169,34 +173,39 @@ export class SiteHosts {
     ].filter(note => note !== false)
   }
 
-  /** Makes the release from the site's file and its code. It sends nothing yet. @throws UsageError */
+  /** Makes the release from the application's file and its code. It sends nothing yet. @throws UsageError */
   targetOf(source: Source): Target {
-    const { site, folder, terminal, signal } = this.#work
+    const { application, folder, terminal, signal } = this.#work
     this.#refuseUndone(source.commit)
     const salt = this.#salt()
     const hash = (value: unknown) =>
       createHmac('sha256', salt).update(JSON.stringify(value)).digest('hex').slice(0, 12)
     // A command can put its variables into what it builds. A Dockerfile gets none.
-    const recipes = site.services.flatMap(({ name, build, assets, settings }) =>
+    const recipes = application.services.flatMap(({ name, build, assets, settings }) =>
       (build ?? assets) === undefined
         ? []
         : [[name, build, assets, typeof build === 'string' && [settings['env'], settings['cwd']]]],
     )
-    const build = hash([source.digest, site.packages, recipes, this.#placementOfBuilds()])
+    const build = hash([source.digest, application.packages, recipes, this.#placementOfBuilds()])
     const placed = this.#placed()
     const placeOf = ({ destination }: Member) =>
       placed.find(host => host.destination === destination) as PlacedHost
-    const releaseOf = (host: Member) => releaseFor(site, placeOf(host), placed, build)
-    const id = hash([build, site.services, site.sections, placed.map(({ ip }) => ip ?? '').sort()])
+    const releaseOf = (host: Member) => releaseFor(application, placeOf(host), placed, build)
+    const id = hash([
+      build,
+      application.services,
+      application.sections,
+      placed.map(({ ip }) => ip ?? '').sort(),
+    ])
     const [uploads, builder] = [new JobQueue(UPLOADS_AT_ONCE), new JobQueue()]
     const images = new Map<string, Promise<void>>()
     const sendAndBuild = async (host: Member) => {
       const { connection, label, facts } = host
-      const plan = buildPlanFor(site, placeOf(host), build)
-      const own = site.services.filter(({ hosts }) => hosts.includes(host.destination))
+      const plan = buildPlanFor(application, placeOf(host), build)
+      const own = application.services.filter(({ hosts }) => hosts.includes(host.destination))
       const needsCode = !own.every(isContainer) || JSON.stringify(releaseOf(host)).includes(`/${CODE}`)
       const parts = new Map<string, string>(needsCode ? [['code', source.folder]] : [])
-      for (const image of own.flatMap(service => imageOf(site, service, build) ?? [])) {
+      for (const image of own.flatMap(service => imageOf(application, service, build) ?? [])) {
         const place = {
           source,
           platform: `linux/${facts['processor']}`,
@@ -211,7 +220,7 @@ export class SiteHosts {
         parts.set(`images/${image.builtAs}`, place.folder)
       }
       const { sent, previous } = await connection.stage(
-        site.name,
+        application.name,
         'prepare',
         { build, salt },
         { signal },
@@ -226,7 +235,7 @@ export class SiteHosts {
       terminal.say(`sent ${formatBytes(bytes)}`, label)
       const startMs = performance.now()
       await connection.stage(
-        site.name,
+        application.name,
         'build',
         { build, plan },
         { signal, onLine: line => terminal.progress(line, label) },
@@ -243,18 +252,25 @@ export class SiteHosts {
 
   /** Copies the running release's assets to a host that lacks them. Old pages can ask that host for their scripts. */
   async #addRunningAssets(host: Member, build: string, placeOf: (host: Member) => PlacedHost) {
-    const { site, folder, terminal, signal } = this.#work
+    const { application, folder, terminal, signal } = this.#work
     const numberOf = ({ agent }: Member) => agent.application.complete[0]?.number ?? 0
     const newest = Math.max(...this.members.map(numberOf))
-    for (const [name, { served }] of Object.entries(buildPlanFor(site, placeOf(host), build).assets)) {
+    for (const [name, { served }] of Object.entries(
+      buildPlanFor(application, placeOf(host), build).assets,
+    )) {
       const runs = (member: Member) =>
         numberOf(member) === newest &&
-        member.agent.release?.settings.services[fullNameOf(site.name, name)] !== undefined
+        member.agent.release?.settings.services[fullNameOf(application.name, name)] !== undefined
       const other = runs(host) ? undefined : this.members.find(runs)
       const theirs =
-        other && buildPlanFor(site, placeOf(other), other.agent.release?.build ?? '').assets[name]
+        other &&
+        buildPlanFor(application, placeOf(other), other.agent.release?.build ?? '').assets[name]
       if (other === undefined || theirs === undefined) continue
-      const how = { user: userOf(site.name), through: mkdtempSync(join(folder, 'assets-')), signal }
+      const how = {
+        user: userOf(application.name),
+        through: mkdtempSync(join(folder, 'assets-')),
+        signal,
+      }
       await other.connection.addFiles(theirs.served, [host.connection, served], how).catch(failure => {
         signal.throwIfAborted()
         terminal.say(
@@ -297,7 +313,7 @@ export class SiteHosts {
     )
     if (lacking.length > 0)
       throw new UsageError(
-        `${joinNames(lacking.map(({ label }) => label))} never had release ${found.release}. Leave that out with --skip, or deploy its commit again: ${shell`git checkout ${found.commit ?? 'COMMIT'} && muster deploy`}${fileOptionOf(this.#work.site)}`,
+        `${joinNames(lacking.map(({ label }) => label))} never had release ${found.release}. Leave that out with --skip, or deploy its commit again: ${shell`git checkout ${found.commit ?? 'COMMIT'} && muster deploy`}${fileOptionOf(this.#work.application)}`,
       )
     return { id: found.release, commit: found.commit }
   }
@@ -324,7 +340,7 @@ export class SiteHosts {
 
   /** A service that moves to another host needs a build there. A host that is added to all services does not change the others. */
   #placementOfBuilds(): unknown {
-    const { services, hosts } = this.#work.site
+    const { services, hosts } = this.#work.application
     return services.map(service =>
       service.hosts.length === hosts.length || service.settings['image'] ? [] : service.hosts,
     )
@@ -343,7 +359,7 @@ export class SiteHosts {
       isBalancer: agent.isBalancer,
     }))
     const before = members.map(({ agent }) => agent.release?.hosts)
-    const absent = this.#work.site.hosts.filter(
+    const absent = this.#work.application.hosts.filter(
       ({ destination }) => !members.some(member => member.destination === destination),
     )
     const ipOf = (destination: string) =>

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { balancer } from './balancer.ts'
-import { readSite, releaseFor, withSecrets } from './site.ts'
+import { readApplication, releaseFor, withSecrets } from './application.ts'
 
 const HEAD = 'name: shop\nhosts: [root@a, root@b]\n'
 const HOSTS = ['a', 'b'].map((name, index) => {
@@ -12,13 +12,17 @@ const HOSTS = ['a', 'b'].map((name, index) => {
   }
 })
 
-function siteOf(text: string, variables: Record<string, string> = {}) {
-  return withSecrets(readSite([{ path: 'muster.yaml', text }], variables), variables, () => 'A=1\nB=2')
+function specOf(text: string, variables: Record<string, string> = {}) {
+  return withSecrets(
+    readApplication([{ path: 'muster.yaml', text }], variables),
+    variables,
+    () => 'A=1\nB=2',
+  )
 }
 
 function releasesOf(services: string, variables: Record<string, string> = {}) {
-  const { site } = siteOf(`${HEAD}services:\n${services}`, variables)
-  return HOSTS.map(host => releaseFor(site, host, HOSTS, 'b1'))
+  const { application } = specOf(`${HEAD}services:\n${services}`, variables)
+  return HOSTS.map(host => releaseFor(application, host, HOSTS, 'b1'))
 }
 
 test('a service with domains gets a pool that only its hosts may serve', () => {
@@ -38,14 +42,14 @@ test('a service with domains gets a pool that only its hosts may serve', () => {
 
 test("notify gets the operator's secrets, and keeps the variables of a message", () => {
   const text = `${HEAD}services: { web: { command: x } }\nnotify: post "\${CHAT}" $NOTIFY_NODE \${NOTIFY_STATUS}`
-  expect(siteOf(text, { CHAT: 'https://chat/1' })).toMatchObject({
-    site: { sections: { notify: 'post "https://chat/1" $NOTIFY_NODE ${NOTIFY_STATUS}' } },
+  expect(specOf(text, { CHAT: 'https://chat/1' })).toMatchObject({
+    application: { sections: { notify: 'post "https://chat/1" $NOTIFY_NODE ${NOTIFY_STATUS}' } },
     secrets: ['https://chat/1'],
   })
-  expect(() => siteOf(text)).toThrow('the variable CHAT is not set')
+  expect(() => specOf(text)).toThrow('the variable CHAT is not set')
 })
 
-test('a database has nothing of the build, and only the hosts of the site reach it', () => {
+test('a database has nothing of the build, and only the hosts of the application reach it', () => {
   const [release] = releasesOf(
     '  db: { image: pg, hosts: a, ports: ["5432:5432"], volumes: ["data:/d"] }',
   )
@@ -79,17 +83,17 @@ test.each([
   ['{ image: pg, volumes: ["data:/d"] }', /runs on one host/],
   ['{ build: { dockerfile: Dockerfile }, domains: a.org }', /"port" is missing/],
 ])('the service %s is refused before any connection', (service, message) => {
-  expect(() => siteOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
+  expect(() => specOf(`${HEAD}services:\n  web: ${service}`, { EMPTY: '' })).toThrow(message)
 })
 
 test('an application cannot have the name with which the pools of labels begin', () => {
-  const text = 'name: site\nhosts: [a]\nservices: {}'
-  expect(() => readSite([{ path: 'muster.yaml', text }], {})).toThrow('takes another name')
+  const text = 'name: application\nhosts: [a]\nservices: {}'
+  expect(() => readApplication([{ path: 'muster.yaml', text }], {})).toThrow('takes another name')
 })
 
 test('a file for staging needs its own name, and its hosts replace those of production', () => {
   const production = { path: 'muster.yaml', text: 'name: shop\nhosts: { a: }\nservices: {}' }
-  const read = (text: string) => readSite([production, { path: 'staging.yaml', text }], {})
+  const read = (text: string) => readApplication([production, { path: 'staging.yaml', text }], {})
   expect(() => read('hosts: [b]')).toThrow('needs a name of its own')
   expect(read('name: test\nhosts: { b: }').hosts).toEqual([{ destination: 'b' }])
 })
@@ -104,7 +108,7 @@ test.each([
       { path: 'muster.yaml', text: `${HEAD}services: { job: { command: x, ${live} } }` },
       { path: 'staging.yaml', text: `name: test\nservices: { job: { ${own} } }` },
     ]
-    return withSecrets(readSite(files, {}), { LIVE: 'a', TEST: 'b' }, () => 'DB=c')
+    return withSecrets(readApplication(files, {}), { LIVE: 'a', TEST: 'b' }, () => 'DB=c')
   }
   expect(() => deploy(forgetful)).toThrow('test inherits no secret')
   expect(deploy(complete).secrets).toHaveLength(1)

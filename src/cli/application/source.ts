@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { join, relative } from 'node:path'
 import { joinNames } from '../../base/tools/index.ts'
-import type { imageOf, Site } from '../../config/site.ts'
+import type { imageOf, ApplicationSpec } from '../../config/application.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { run, type RunOptions } from './programs.ts'
 
@@ -27,20 +27,24 @@ export interface Source {
 }
 
 /**
- * Copies the last commit of the current folder, and `include`. The site's own files are left out, so a
+ * Copies the last commit of the current folder, and `include`. The application's own files are left out, so a
  * new host or a new number of replicas needs no build.
  * @param isDirty true takes the files as they are now, except those that git ignores
  * @throws UsageError, ProgramError
  */
 export async function collectSource(
-  site: Site,
-  { folder, siteFiles, isDirty }: { folder: string; siteFiles: readonly string[]; isDirty: boolean },
+  application: ApplicationSpec,
+  {
+    folder,
+    applicationFiles,
+    isDirty,
+  }: { folder: string; applicationFiles: readonly string[]; isDirty: boolean },
 ): Promise<Source> {
   const git = (...args: string[]) => run(['git', ...args])
   const list = async (...args: string[]) => (await git(...args)).split('\0').filter(Boolean)
   const failure = 'muster deploy sends the last commit, but git finds none here:'
   const commit = (await run(['git', 'rev-parse', '--short', 'HEAD'], { failure })).trim()
-  const own = siteFiles.map(path => relative('.', path))
+  const own = applicationFiles.map(path => relative('.', path))
   const changed = [
     ...(await list('diff', '-z', '--name-only', '--relative', 'HEAD')),
     ...(await list('ls-files', '-z', '--others', '--exclude-standard')),
@@ -70,7 +74,7 @@ export async function collectSource(
     rmSync(join(folder, path), { recursive: true, force: true })
     if (lstatSync(path, { throwIfNoEntry: false }) !== undefined) copy(path)
   }
-  for (const path of site.include) {
+  for (const path of application.include) {
     if (!existsSync(path))
       throw new UsageError(`include: there is no ${path}. Make it before the deploy`)
     copy(path)

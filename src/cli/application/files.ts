@@ -3,11 +3,11 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { parseDocument } from 'yaml'
 import { shell } from '../../base/tools/index.ts'
-import { readSite, type Site } from '../../config/site.ts'
+import { readApplication, type ApplicationSpec } from '../../config/application.ts'
 import { printMessage } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
 
-export const SITE_FILE = 'muster.yaml'
+export const APPLICATION_FILE = 'muster.yaml'
 /** A larger file is something else, such as a lock file. */
 const FILE_BYTES_MAX = 256 * 1024
 
@@ -23,44 +23,44 @@ export function secondFileOf({ file }: FileOptions): string | undefined {
 /** Returns the paths of the application's files. @throws UsageError */
 export function filesOf(options: FileOptions): string[] {
   const file = secondFileOf(options)
-  if (file === undefined || resolve(file) === resolve(SITE_FILE)) return [SITE_FILE]
+  if (file === undefined || resolve(file) === resolve(APPLICATION_FILE)) return [APPLICATION_FILE]
   // `filesWithOwnHosts` must find it.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
-      `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} takes a .yaml file beside ${SITE_FILE}, not "${file}"`,
+      `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} takes a .yaml file beside ${APPLICATION_FILE}, not "${file}"`,
     )
-  return [SITE_FILE, file]
+  return [APPLICATION_FILE, file]
 }
 
 /** True if the current folder has the file of an application, and not that of a host. */
-export function hasSiteFile(): boolean {
-  return keysIn(SITE_FILE).length > 0
+export function hasApplicationFile(): boolean {
+  return keysIn(APPLICATION_FILE).length > 0
 }
 
 /** Lists the second files that may lead to another cluster, such as that of staging. */
 export function filesWithOwnHosts(): string[] {
   return readdirSync('.').filter(
-    path => isYaml(path) && path !== SITE_FILE && keysIn(path).length === 2,
+    path => isYaml(path) && path !== APPLICATION_FILE && keysIn(path).length === 2,
   )
 }
 
 /** Reads the application's files, and prints its name. @throws UsageError, ConfigError */
-export function loadSite(options: FileOptions): Site {
+export function loadApplication(options: FileOptions): ApplicationSpec {
   const files = filesOf(options).map(path => {
     if (!existsSync(path))
       throw new UsageError(`there is no ${path} here. Run this in the application's folder`)
     return { path, text: readFileSync(path, 'utf8') }
   })
-  const site = readSite(files, process.env)
-  const needsOption = options.file !== undefined && site.secondFile !== undefined
+  const application = readApplication(files, process.env)
+  const needsOption = options.file !== undefined && application.secondFile !== undefined
   printMessage(
-    `application ${site.name}${needsOption ? `; its commands need${fileOptionOf(site)}` : ''}`,
+    `application ${application.name}${needsOption ? `; its commands need${fileOptionOf(application)}` : ''}`,
   )
-  return site
+  return application
 }
 
 /** Returns the end of each command in a hint. Without it, a hint about staging would act on production. */
-export function fileOptionOf({ secondFile }: Site): string {
+export function fileOptionOf({ secondFile }: ApplicationSpec): string {
   return secondFile === undefined ? '' : shell` --file ${secondFile}`
 }
 

@@ -1,4 +1,4 @@
-/** The pools as people see them: sites with a name, a state, and a place in the list. */
+/** The pools as people see them: each with a name, a state, and a place in the list. */
 import { computed } from '@preact/signals'
 import type {
   TrafficMetrics,
@@ -22,12 +22,12 @@ import {
 import { amount } from './words.ts'
 
 /**
- * The health levels of a site, the worst first. Each level is also a class in page.css. `idle` means
- * that the site has no server and needs none.
+ * The health levels of a pool, the worst first. Each level is also a class in page.css. `idle` means
+ * that the pool has no server and needs none.
  */
 const LEVELS = ['hurt', 'look', 'muted', 'well', 'idle'] as const
 
-export interface Site {
+export interface PoolHealth {
   readonly pool: ReportPool
   readonly level: (typeof LEVELS)[number]
   /** For example `2 of 3 in traffic`, or `all requests fail`. */
@@ -39,19 +39,19 @@ export interface Site {
 /** The overview draws up to this many pools as a traffic map. With more pools, it shows a list. */
 const MAP_POOLS_MAX = 3
 /**
- * The list expands at most this many sites in trouble. The others get one row each, before the healthy
- * sites.
+ * The list expands at most this many pools in trouble. The others get one row each, before the healthy
+ * pools.
  */
 const OPEN_MAX = 4
-/** A site's metrics are averaged over this time. Otherwise a quiet site's rate would jump between 0 and 1. */
+/** A pool's metrics are averaged over this time. Otherwise a quiet pool's rate would jump between 0 and 1. */
 const MEAN_MS = 10_000
 /**
- * Failed requests can make a site red only if their share is at least this large. The agent uses the
- * same threshold for the status `outage`, so a site with fewer failures has not caused that status.
+ * Failed requests can make a pool red only if their share is at least this large. The agent uses the
+ * same threshold for the status `outage`, so a pool with fewer failures has not caused that status.
  */
 const HURT_SHARE = 0.05
 
-export const hasManySites = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
+export const hasManyPools = computed(() => (report.value?.pools.length ?? 0) > MAP_POOLS_MAX)
 
 const samples = computed((): readonly TrafficSample[] => {
   const newest = traffic.value
@@ -94,24 +94,26 @@ const mutedNotes = computed(() => {
 })
 
 /**
- * All sites, in display order. If there are many, sites in trouble come first, and the rest is sorted by
+ * All pools, in display order. If there are many, pools in trouble come first, and the rest is sorted by
  * name. So no row moves while all is well.
  */
-export const sites = computed((): readonly Site[] => {
-  const all = report.value?.pools.map(siteOf) ?? []
-  const rank = ({ level }: Site) => Math.min(LEVELS.indexOf(level), LEVELS.indexOf('well'))
-  const byName = (a: Site, b: Site) =>
-    hasManySites.value ? a.pool.title.localeCompare(b.pool.title, 'en', { numeric: true }) : 0
-  return all.sort((a, b) => (hasManySites.value ? rank(a) - rank(b) : 0) || byName(a, b))
+export const allPools = computed((): readonly PoolHealth[] => {
+  const all = report.value?.pools.map(healthOf) ?? []
+  const rank = ({ level }: PoolHealth) => Math.min(LEVELS.indexOf(level), LEVELS.indexOf('well'))
+  const byName = (a: PoolHealth, b: PoolHealth) =>
+    hasManyPools.value ? a.pool.title.localeCompare(b.pool.title, 'en', { numeric: true }) : 0
+  return all.sort((a, b) => (hasManyPools.value ? rank(a) - rank(b) : 0) || byName(a, b))
 })
-export const openSite = computed(() => sites.value.find(({ pool }) => pool.name === place.value.site))
-/** The sites that fit the search. */
-export const foundSites = computed(() =>
-  sites.value.filter(({ pool }) => isFound(pool.title) || foundIn(pool).length > 0),
+export const openPool = computed(() =>
+  allPools.value.find(({ pool }) => pool.name === place.value.pool),
 )
-/** The sites in trouble that the list shows expanded. */
-export const troubledSites = computed(() =>
-  sites.value.filter(({ level }) => level === 'hurt' || level === 'look').slice(0, OPEN_MAX),
+/** The pools that fit the search. */
+export const foundPools = computed(() =>
+  allPools.value.filter(({ pool }) => isFound(pool.title) || foundIn(pool).length > 0),
+)
+/** The pools in trouble that the list shows expanded. */
+export const troubledPools = computed(() =>
+  allPools.value.filter(({ level }) => level === 'hurt' || level === 'look').slice(0, OPEN_MAX),
 )
 
 /** Returns the traffic of a pool in the last ten seconds. Undefined if it was not measured. */
@@ -141,32 +143,35 @@ export function foundIn({ name, title, servers }: ReportPool): readonly ReportSe
   )
 }
 
-function siteOf(pool: ReportPool): Site {
+function healthOf(pool: ReportPool): PoolHealth {
   const { servers, name } = pool
   const { requests = 0, failed = 0, waiting = 0 } = metricsOfPool(name) ?? {}
   const ready = isDown.value ? [] : servers.filter(({ state }) => state === 'ready')
   const isBackedUp = ready.length > 0 && ready.every(({ isBackup }) => isBackup)
   const isServing = ready.length > 0 && !isBackedUp && failed + waiting === 0
-  const site = (level: Site['level'], state: string) => ({ pool, level, state, isServing })
+  const health = (level: PoolHealth['level'], state: string) => ({ pool, level, state, isServing })
   const bad = report.value?.summary.status === 'outage' ? 'hurt' : 'look'
   const count = servers.length === 0 ? 'no server' : `${ready.length} of ${servers.length} in traffic`
   if (waiting > 0)
-    return site(bad, `${ready.length === 0 ? 'no server, ' : ''}${amount(waiting)} waiting`)
+    return health(bad, `${ready.length === 0 ? 'no server, ' : ''}${amount(waiting)} waiting`)
   if (failed > 0)
-    return site(
+    return health(
       failed >= HURT_SHARE * requests ? bad : 'look',
       `${ready.length === 0 ? 'no server, ' : ''}${shareText(failed / Math.max(failed, requests))}`,
     )
-  if (isBackedUp) return site(bad, 'only the backup answers')
-  if (isDown.value) return site(bad, count)
+  if (isBackedUp) return health(bad, 'only the backup answers')
+  if (isDown.value) return health(bad, count)
   const troubled = servers.filter(({ needsLook }) => needsLook)
-  // It stays in sight for a minute, or a small site would come and go with each request.
+  // It stays in sight for a minute, or a small pool would come and go with each request.
   if (samples.value.some(({ pools }) => pools[name]?.failed))
-    return site('look', ready.length === 0 ? count : `${count}, requests failed in the last minute`)
+    return health('look', ready.length === 0 ? count : `${count}, requests failed in the last minute`)
   if (troubled.length > 0)
-    return site(troubled.every(({ note }) => mutedNotes.value.includes(note)) ? 'muted' : 'look', count)
-  if (ready.length > 0) return site('well', count)
-  return site(pool.needsServer ? 'look' : 'idle', count)
+    return health(
+      troubled.every(({ note }) => mutedNotes.value.includes(note)) ? 'muted' : 'look',
+      count,
+    )
+  if (ready.length > 0) return health('well', count)
+  return health(pool.needsServer ? 'look' : 'idle', count)
 }
 
 function isBad({ failed, waiting }: TrafficMetrics): boolean {

@@ -1,4 +1,4 @@
-/** Proposes a site's first file from what its folder has. */
+/** Proposes an application's first file from what its folder has. */
 import { existsSync, readFileSync } from 'node:fs'
 import { basename, resolve } from 'node:path'
 import { stringify } from 'yaml'

@@ -33,7 +33,7 @@ const CONTAINERS = SITES.flatMap(({ name: site, containers }) =>
 /** A busy machine needs minutes for 100 containers. */
 const START_MS_MAX = 600_000
 
-export async function manySites(scope: Scope): Promise<Scene> {
+export async function manyPools(scope: Scope): Promise<Scene> {
   let engines: HostEngines | undefined
   scope.defer(() => engines?.[Symbol.dispose]()) // after the machines
   const tier = scope.use(await AddressTier.lay({ servers: HOSTS.length, settings: balancerSettings }))
@@ -70,7 +70,7 @@ export async function manySites(scope: Scope): Promise<Scene> {
       await run(docker, { site: 'shop', name: 'vault', host: 12 }, labels, faults)
     },
     steps: {
-      site: page => page.getByRole('link', { name: 'shop.example.org' }).first().click(),
+      pool: page => page.getByRole('link', { name: 'shop.example.org' }).first().click(),
       container: page => page.locator('.server', { hasText: 'shop-web-2' }).click(),
       week: async page => {
         await page.keyboard.press('Escape')
@@ -78,8 +78,8 @@ export async function manySites(scope: Scope): Promise<Scene> {
       },
       hosts: page => page.getByRole('link', { name: 'Hosts' }).click(),
       search: async page => {
-        await page.getByRole('link', { name: 'Sites', exact: true }).click()
-        await page.locator('.site-rows').waitFor() // a new view empties the search
+        await page.getByRole('link', { name: 'Pools', exact: true }).click()
+        await page.locator('.pool-rows').waitFor() // a new view empties the search
         await page.getByRole('searchbox').fill('wiki-web')
       },
     },

@@ -23,7 +23,7 @@ export interface Ended {
 }
 
 /** Host 1 is the balancer. Host N has the name `host-N`. */
-export class SiteTier implements AsyncDisposable {
+export class DeployTier implements AsyncDisposable {
   readonly tier: Tier
   readonly machines: Machines
   readonly #agents = new Map<number, TierAgent>()
@@ -34,17 +34,17 @@ export class SiteTier implements AsyncDisposable {
     this.tier = tier
   }
 
-  static async open(hosts: readonly number[]): Promise<SiteTier> {
+  static async open(hosts: readonly number[]): Promise<DeployTier> {
     const machines = await Machines.open(hosts, 'lan')
-    const site = new SiteTier(machines, await Tier.open(machines))
+    const fleet = new DeployTier(machines, await Tier.open(machines))
     try {
-      site.#prepareLaptop()
-      await Promise.all(hosts.map(host => site.#start(host)))
+      fleet.#prepareLaptop()
+      await Promise.all(hosts.map(host => fleet.#start(host)))
     } catch (failure) {
-      await site[Symbol.asyncDispose]()
+      await fleet[Symbol.asyncDispose]()
       throw failure
     }
-    return site
+    return fleet
   }
 
   /** The variables that the sample application needs. */

@@ -1,9 +1,9 @@
 import { resolve } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VERSION } from '../../base/tools/index.ts'
-import { readSite } from '../../config/site.ts'
+import { readApplication } from '../../config/application.ts'
 import { ownDigest } from './own-files.ts'
-import { SiteHosts } from './site-hosts.ts'
+import { ApplicationHosts } from './application-hosts.ts'
 
 const FACTS = 'program:rsync\nprogram:haproxy\nprogram:nft\n'
 const AGENT = {
@@ -37,10 +37,10 @@ async function find(agents: Record<string, object | undefined>, balancers: reado
   const text = JSON.stringify({ name: 'shop', hosts: names, balancers, services: {} })
   const session = { connectAll: async () => new Map(names.map(name => [name, connectionTo(name)])) }
   const work = {
-    site: readSite([{ path: 'muster.yaml', text }], {}),
+    application: readApplication([{ path: 'muster.yaml', text }], {}),
     terminal: { say: () => undefined },
   }
-  return { hosts: await SiteHosts.find(session as never, [], work as never), given }
+  return { hosts: await ApplicationHosts.find(session as never, [], work as never), given }
 }
 
 test.for([

@@ -1,11 +1,18 @@
 /**
- * The overview for many sites. Sites in trouble come first and are expanded. Each other site has one
+ * The overview for many pools. Pools in trouble come first and are expanded. Each other pool has one
  * row.
  */
 import type { HealthReport } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
 import { linkTo } from '../drivers/address.ts'
-import { metricsOfPool, foundIn, foundSites, openSite, type Site, troubledSites } from '../sites.ts'
+import {
+  metricsOfPool,
+  foundIn,
+  foundPools,
+  openPool,
+  type PoolHealth,
+  troubledPools,
+} from '../pools.ts'
 import { charts, isFound, past, place, range, search } from '../state.ts'
 import { amount, RANGE_NAMES } from '../words.ts'
 import { NewFailures } from './failures.tsx'
@@ -14,20 +21,20 @@ import { Mark, shapeOf } from './mark.tsx'
 import { Row, Time, unusualOf, Workers } from './pool.tsx'
 
 /**
- * The most rows that an expanded site shows: for unusual servers, for servers that match the search, and
+ * The most rows that an expanded pool shows: for unusual servers, for servers that match the search, and
  * for kinds of failed requests.
  */
 const SHOWN = { servers: 2, foundServers: 8, failures: 2 }
-/** The sites that a search finds are expanded if there are at most this many. */
+/** The pools that a search finds are expanded if there are at most this many. */
 const FOUND_OPEN_MAX = 4
-/** A site's row shows up to this many servers as dots. With more servers, it shows only their number. */
+/** A pool's row shows up to this many servers as dots. With more servers, it shows only their number. */
 const DOTS_MAX = 8
 
-export function SiteList({ report }: { report: HealthReport }) {
-  const found = foundSites.value
+export function PoolList({ report }: { report: HealthReport }) {
+  const found = foundPools.value
   const isNarrowed = search.value.trim() !== '' && found.length <= FOUND_OPEN_MAX
-  const open = found.filter(site => isNarrowed || troubledSites.value.includes(site))
-  const rows = found.filter(site => !open.includes(site))
+  const open = found.filter(health => isNarrowed || troubledPools.value.includes(health))
+  const rows = found.filter(health => !open.includes(health))
   const half = Math.ceil(rows.length / 2)
   const workers = report.scale?.filter(
     ({ name, pool }) => isFound(name) && !report.pools.some(other => other.name === pool),
@@ -35,21 +42,21 @@ export function SiteList({ report }: { report: HealthReport }) {
   return (
     <>
       {open.length > 0 && (
-        <div class="open-sites">
-          {open.map(site => (
-            <OpenSite key={site.pool.name} site={site} isFound={isNarrowed} />
+        <div class="open-pools">
+          {open.map(health => (
+            <OpenPool key={health.pool.name} health={health} isFound={isNarrowed} />
           ))}
         </div>
       )}
       <Labels report={report} />
       {rows.length > 0 && (
-        <section class="site-rows" aria-label="Sites">
-          <Rows sites={rows.slice(0, half)} />
-          {rows.length > 1 && <Rows sites={rows.slice(half)} />}
+        <section class="pool-rows" aria-label="Pools">
+          <Rows pools={rows.slice(0, half)} />
+          {rows.length > 1 && <Rows pools={rows.slice(half)} />}
         </section>
       )}
       {found.length === 0 && (
-        <p class="nothing">No site, container or Compose service of a site is found.</p>
+        <p class="nothing">No pool, container or Compose service of a pool is found.</p>
       )}
       {workers?.map(worker => (
         <Workers key={worker.name} report={worker} />
@@ -58,33 +65,39 @@ export function SiteList({ report }: { report: HealthReport }) {
   )
 }
 
-/** Shows links to other sites that match the search. */
+/** Shows links to other pools that match the search. */
 export function FoundElsewhere() {
-  const others = foundSites.value.filter(site => site !== openSite.value)
-  const isOverview = !place.value.site && !place.value.view
+  const others = foundPools.value.filter(health => health !== openPool.value)
+  const isOverview = !place.value.pool && !place.value.view
   if (isOverview || search.value.trim() === '' || others.length === 0) return null
   return (
     <p class="elsewhere">
       <small>Found in</small>
       {others.slice(0, FOUND_OPEN_MAX).map(({ pool: { name, title } }) => (
-        <a key={name} href={linkTo({ site: name })}>
+        <a key={name} href={linkTo({ pool: name })}>
           {title}
         </a>
       ))}
       {others.length > FOUND_OPEN_MAX && (
-        <small>and {formatCount(others.length - FOUND_OPEN_MAX, 'more site')}</small>
+        <small>and {formatCount(others.length - FOUND_OPEN_MAX, 'more pool')}</small>
       )}
     </p>
   )
 }
 
-function OpenSite({ site: { pool, level, state }, isFound }: { site: Site; isFound: boolean }) {
+function OpenPool({
+  health: { pool, level, state },
+  isFound,
+}: {
+  health: PoolHealth
+  isFound: boolean
+}) {
   const servers = isFound ? foundIn(pool) : unusualOf(pool.servers)
   const shown = servers.slice(0, isFound ? SHOWN.foundServers : SHOWN.servers)
-  const link = linkTo({ site: pool.name })
+  const link = linkTo({ pool: pool.name })
   const isTroubled = level === 'hurt' || level === 'look'
   return (
-    <section class={`open-site is-${level}`}>
+    <section class={`open-pool is-${level}`}>
       <h2>
         <a href={link}>{pool.title}</a>
         <span class={level}>{state}</span>
@@ -102,12 +115,12 @@ function OpenSite({ site: { pool, level, state }, isFound }: { site: Site; isFou
   )
 }
 
-function Rows({ sites }: { sites: readonly Site[] }) {
+function Rows({ pools }: { pools: readonly PoolHealth[] }) {
   return (
     <table>
       <thead>
         <tr>
-          <th>Site</th>
+          <th>Pool</th>
           <th>Servers</th>
           <th class="n">Requests</th>
           <th class="n" title={`Failed requests in ${RANGE_NAMES[range.value]}`}>
@@ -119,22 +132,22 @@ function Rows({ sites }: { sites: readonly Site[] }) {
         </tr>
       </thead>
       <tbody>
-        {sites.map(site => (
-          <SiteRow key={site.pool.name} site={site} />
+        {pools.map(health => (
+          <PoolRow key={health.pool.name} health={health} />
         ))}
       </tbody>
     </table>
   )
 }
 
-function SiteRow({ site: { pool, level, state, isServing } }: { site: Site }) {
+function PoolRow({ health: { pool, level, state, isServing } }: { health: PoolHealth }) {
   const { requests, times } = metricsOfPool(pool.name) ?? {}
   const failed = past.value ? undefined : charts.value.answer?.pools?.[pool.name]?.failed
   const hasDots = isServing && pool.servers.length <= DOTS_MAX
   return (
     <tr class={`is-${level}`}>
       <td>
-        <a href={linkTo({ site: pool.name })} title={pool.title}>
+        <a href={linkTo({ pool: pool.name })} title={pool.title}>
           {pool.title}
         </a>
       </td>

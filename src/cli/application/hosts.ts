@@ -5,7 +5,7 @@ import { Readable } from 'node:stream'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { formatAddress, groupBy, joinNames, messageOf, VERSION } from '../../base/tools/index.ts'
-import { isContainer, type Site, type SiteHost } from '../../config/site.ts'
+import { isContainer, type ApplicationSpec, type HostSpec } from '../../config/application.ts'
 import { ownDigest, ownFolder } from './own-files.ts'
 import { ProgramError, run } from './programs.ts'
 import type { Connection } from './ssh.ts'
@@ -16,7 +16,7 @@ type Survey = Awaited<ReturnType<Operations['survey']>>
 export type Agent = NonNullable<Survey['agent']>
 
 /** A host as a deploy has found it. */
-export interface FoundHost extends SiteHost {
+export interface FoundHost extends HostSpec {
   readonly connection: Connection
   readonly label: string
   /** The lines that `SURVEY` prints, by their first word. */
@@ -26,7 +26,7 @@ export interface FoundHost extends SiteHost {
 }
 
 export interface HostWork {
-  readonly site: Site
+  readonly application: ApplicationSpec
   readonly terminal: Terminal
   readonly signal: AbortSignal
   /** A temporary folder. */
@@ -76,16 +76,16 @@ dpkg-query -W -f '\${db:Status-Status} \${Package} \${Provides}\\n' | grep ^inst
 
 /** Changes nothing. @throws ConnectionError, ProgramError */
 export async function survey(
-  host: SiteHost,
+  host: HostSpec,
   connection: Connection,
-  { site, signal }: HostWork,
+  { application, signal }: HostWork,
 ): Promise<FoundHost> {
-  const ask = connection.stage(site.name, 'survey', {}, { signal }).catch((failure: unknown) => {
+  const ask = connection.stage(application.name, 'survey', {}, { signal }).catch((failure: unknown) => {
     if (failure instanceof ProgramError) return undefined
     throw failure
   })
   const [output, muster] = await Promise.all([
-    connection.run(['sh', '-s', ...site.packages], { input: SURVEY, signal }),
+    connection.run(['sh', '-s', ...application.packages], { input: SURVEY, signal }),
     ask,
   ])
   if (muster?.agent && !Addresses.safeParse(muster.agent).success)
@@ -97,7 +97,11 @@ export async function survey(
 }
 
 /** Returns the reasons why nothing can be deployed to a host. */
-export function problemsOf(host: FoundHost, isBalancer: boolean, site: Site): string[] {
+export function problemsOf(
+  host: FoundHost,
+  isBalancer: boolean,
+  application: ApplicationSpec,
+): string[] {
   const { facts, muster } = host
   const problems: string[] = []
   if (muster !== undefined && muster.version.localeCompare(VERSION, 'en', { numeric: true }) > 0)
@@ -106,7 +110,7 @@ export function problemsOf(host: FoundHost, isBalancer: boolean, site: Site): st
     )
   else if (needsMuster(host) && 'program:muster' in facts && !('package:muster' in facts))
     problems.push('it has another Muster, which apt has not installed. Update or remove that one')
-  if (needsMuster(host) || missingPackages(host, isBalancer, site).length > 0) {
+  if (needsMuster(host) || missingPackages(host, isBalancer, application).length > 0) {
     const [system = '', version = 'Infinity'] = (facts['system'] ?? '').split(' ').filter(Boolean)
     if (!(Number.parseFloat(version) >= (VERSIONS_MIN[system] ?? Number.NaN)) || !('systemd' in facts))
       problems.push(
@@ -134,21 +138,24 @@ export function needsMuster({ muster, facts }: FoundHost): boolean {
 export function missingPackages(
   { facts, destination, muster }: FoundHost,
   isBalancer: boolean,
-  site: Site,
+  application: ApplicationSpec,
 ): string[] {
   const needs = {
     rsync: true,
     nft: muster?.agent === undefined,
     haproxy: isBalancer,
-    keepalived: isBalancer && JSON.stringify(site.sections['balancer'] ?? '').includes('"address"'),
-    docker: site.services.some(service => isContainer(service) && service.hosts.includes(destination)),
+    keepalived:
+      isBalancer && JSON.stringify(application.sections['balancer'] ?? '').includes('"address"'),
+    docker: application.services.some(
+      service => isContainer(service) && service.hosts.includes(destination),
+    ),
   }
   const programs = (Object.keys(PROGRAMS) as (keyof typeof PROGRAMS)[]).filter(
     name => needs[name] && !(`program:${name}` in facts),
   )
   return [
     ...programs.map(name => PROGRAMS[name]),
-    ...site.packages.filter(name => !(`package:${name}` in facts)),
+    ...application.packages.filter(name => !(`package:${name}` in facts)),
   ]
 }
 
@@ -227,12 +234,12 @@ export async function setUp(
   const join = members.slice(0, 3).map(({ agent }) => formatAddress(agent))
   // Any host can claim to be a balancer. If its key were taken, it could read the new balancer's TLS keys.
   const holders = isBalancer ? members.filter(({ agent }) => agent.isBalancer && agent.balancerKey) : []
-  const named = holders.find(({ destination }) => work.site.balancers?.includes(destination))
+  const named = holders.find(({ destination }) => work.application.balancers?.includes(destination))
   if (named === undefined && holders[0] !== undefined)
     throw new Error(
       `it needs the balancer key. If ${holders[0].destination} is your balancer, name it in "balancers", too`,
     )
-  const { frontends } = (work.site.sections['balancer'] ?? {}) as {
+  const { frontends } = (work.application.sections['balancer'] ?? {}) as {
     frontends?: { http?: { bind?: unknown } }
   }
   const [listen] = [frontends?.http?.bind ?? []].flat().map(String)
@@ -245,7 +252,7 @@ export async function setUp(
     name,
     bind: host.bind,
   }
-  await host.connection.stage(work.site.name, 'init', request, { signal: work.signal })
+  await host.connection.stage(work.application.name, 'init', request, { signal: work.signal })
   work.terminal.say(
     `${members.length === 0 ? 'founded the ring' : 'joined the ring'} as ${name}${isBalancer ? ', a balancer' : ''}`,
     host.label,

@@ -10,7 +10,7 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { findAccount, systemClock, waitForLock, writeFileAtomic } from '../../base/tools/index.ts'
-import { type BuildPlan, CODE } from '../../config/site.ts'
+import { type BuildPlan, CODE } from '../../config/application.ts'
 import { commandFor, makeServiceSpec, type ServiceSpec } from '../../host/supervisor/index.ts'
 import { readRelease, readSaved } from '../../replicas/applications/index.ts'
 import { Id, pathsOf, userOf } from '../../replicas/applications/schema.ts'

@@ -32,7 +32,7 @@ export const head = z.object({
   name: text
     .regex(APPLICATION_NAME, 'takes up to 24 small letters, digits and -, such as shop')
     .refine(
-      name => name !== 'site',
+      name => name !== 'application',
       'takes another name, because the pools of container labels begin with site_',
     )
     .describe('The name of the application. On the hosts, its service `web` is called `NAME_web`.'),
@@ -61,7 +61,7 @@ const dockerBuild = settings({
 })
 
 /** The keys that a service has only in this file. */
-export const SITE_KEYS = {
+export const APPLICATION_KEYS = {
   hosts: destinations.optional().describe('The hosts that run it. Default: all.'),
   build: z
     .union([line.min(1), dockerBuild], 'takes a command, or { dockerfile: Dockerfile }')
@@ -78,9 +78,9 @@ export const SITE_KEYS = {
     ),
 }
 
-export const SiteFileSchema = z.strictObject({
+export const ApplicationFileSchema = z.strictObject({
   ...head.shape,
-  services: mapOf(service.in.extend(SITE_KEYS)),
+  services: mapOf(service.in.extend(APPLICATION_KEYS)),
   // Each host's settings are checked later, when the names have their prefix.
   ...Object.fromEntries(
     (['balancer', 'acme', 'providers', 'firewall', 'log', 'notify'] as const).map(key => [
@@ -93,27 +93,27 @@ export const SiteFileSchema = z.strictObject({
   ),
 })
 
-export interface SiteHost {
+export interface HostSpec {
   /** The host as `ssh` takes it. */
   readonly destination: string
   readonly name?: string | undefined
   readonly bind?: string | undefined
 }
 
-export interface SiteService {
+export interface ApplicationService {
   readonly name: string
   /** Destinations. */
   readonly hosts: readonly string[]
-  readonly build: z.output<typeof SITE_KEYS.build>
+  readonly build: z.output<typeof APPLICATION_KEYS.build>
   readonly domains: readonly string[] | undefined
   readonly assets: string | undefined
   /** The settings that a host also takes, as they were written. */
   readonly settings: Readonly<Record<string, unknown>>
 }
 
-export interface Site extends Omit<z.output<typeof head>, 'hosts'> {
-  readonly hosts: readonly SiteHost[]
-  readonly services: readonly SiteService[]
+export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
+  readonly hosts: readonly HostSpec[]
+  readonly services: readonly ApplicationService[]
   /** The sections that a host's file also has, except `services`, as they were written. */
   readonly sections: Readonly<Record<string, unknown>>
   /** The path of the file that is merged over `muster.yaml`, such as `staging.yaml`. */
@@ -124,14 +124,14 @@ export interface Site extends Omit<z.output<typeof head>, 'hosts'> {
 }
 
 /**
- * Reads a site's files. A later file is merged over an earlier one. Variables are replaced only in `head`
+ * Reads an application's files. A later file is merged over an earlier one. Variables are replaced only in `head`
  * and in the lists of hosts, so commands that only reach the hosts need no secret.
  * @throws ConfigError with all problems
  */
-export function readSite(
+export function readApplication(
   files: readonly { readonly path: string; readonly text: string }[],
   variables: Variables,
-): Site {
+): ApplicationSpec {
   const sources = files.map(file => yamlSource(file.path, file.text))
   const merged = mergeSources(sources)
   assertNoProblems(merged.problems)
@@ -152,7 +152,7 @@ export function readSite(
   const ownHead = substitute(Object.assign({}, ...heads), [], variables, report) as object
   const written = { ...(isRecord(merged.value) && merged.value), ...ownHead }
   assertNoProblems(problems)
-  const { value, problems: wrong } = checkAgainst(SiteFileSchema, { ...merged, value: written })
+  const { value, problems: wrong } = checkAgainst(ApplicationFileSchema, { ...merged, value: written })
   assertNoProblems(wrong)
   const checked = value as NonNullable<typeof value>
   const hosts = hostsOf(checked.hosts)
@@ -169,7 +169,7 @@ export function readSite(
   const services = Object.entries(checked.services).map(
     ([name, { hosts: own, build, domains, assets }]) => {
       const keys = (writtenServices as Record<string, unknown>)[name]
-      const others = keysOf(keys, key => !Object.hasOwn(SITE_KEYS, key))
+      const others = keysOf(keys, key => !Object.hasOwn(APPLICATION_KEYS, key))
       const places = own === undefined ? all : find(own, ['services', name, 'hosts'])
       return { name, hosts: places, build, domains, assets, settings: others }
     },
@@ -207,7 +207,7 @@ export function labelOf(host: string): string {
   return host.replace(/^(ssh:\/\/)?([^@]*@)?/, '')
 }
 
-function hostsOf(hosts: z.output<typeof head>['hosts']): SiteHost[] {
+function hostsOf(hosts: z.output<typeof head>['hosts']): HostSpec[] {
   if (Array.isArray(hosts)) return [...new Set(hosts)].map(host => ({ destination: host }))
   return Object.entries(hosts).map(([host, own]) => {
     return { destination: host, name: own?.node?.name, bind: own?.cluster?.bind }

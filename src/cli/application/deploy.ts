@@ -13,7 +13,7 @@ import {
   VERSION,
 } from '../../base/tools/index.ts'
 import { WATCH_MS_MAX } from '../../replicas/deploy/client.ts'
-import { findHost, labelOf, type Site, withSecrets } from '../../config/site.ts'
+import { findHost, labelOf, type ApplicationSpec, withSecrets } from '../../config/application.ts'
 import { fileOption, listOption, option } from '../options/command-spec.ts'
 import { toInteger } from '../options/to-integer.ts'
 import { errorText, EXIT, exitCodeOf } from '../output/exit.ts'
@@ -26,13 +26,13 @@ import {
   printMessage,
 } from '../output/output.ts'
 import { UsageError } from '../output/usage-error.ts'
-import { fileOptionOf, filesOf, loadSite, SITE_FILE } from './files.ts'
+import { fileOptionOf, filesOf, loadApplication, APPLICATION_FILE } from './files.ts'
 import { type HostWork, missingPackages, needsMuster, onEach } from './hosts.ts'
 import { changedVariables, changesOf } from './plan-text.ts'
 import { run } from './programs.ts'
 import { inForceOn, type Outcome, rollOut } from './rollout.ts'
 import { Session } from './session.ts'
-import { type Member, SiteHosts, type Target } from './site-hosts.ts'
+import { type Member, ApplicationHosts, type Target } from './application-hosts.ts'
 import { collectSource } from './source.ts'
 import { starterFile } from './starter-file.ts'
 import { Terminal } from './terminal.ts'
@@ -71,33 +71,33 @@ const REQUEST_MS = 15_000
 /** Prints the progress and the end, and sets the exit status. @throws UsageError, ConfigError before it connects */
 export async function deploy(options: DeployOptions): Promise<void> {
   const sendsCode = options.rollbackTo === undefined && options.remove !== true
-  if (sendsCode && !existsSync(SITE_FILE)) return await proposeFile()
-  const written = loadSite(options)
+  if (sendsCode && !existsSync(APPLICATION_FILE)) return await proposeFile()
+  const written = loadApplication(options)
   const readText = (path: string) => readFileSync(path, 'utf8')
-  const { site, secrets } = sendsCode
+  const { application, secrets } = sendsCode
     ? withSecrets(written, process.env, readText)
-    : { site: written, secrets: [] }
+    : { application: written, secrets: [] }
   const pace = paceOf(options)
-  const skipped = skippedOf(site, options)
+  const skipped = skippedOf(application, options)
   process.umask(0o022) // the modes of the code must not depend on this computer
   using session = new Session()
   const terminal = new Terminal(
-    site.name,
-    site.hosts.map(host => labelOf(host.destination)),
+    application.name,
+    application.hosts.map(host => labelOf(host.destination)),
     options,
   )
   terminal.hide(secrets)
-  const work = { site, terminal, signal: interruptSignal(), folder: session.folder }
+  const work = { application, terminal, signal: interruptSignal(), folder: session.folder }
   try {
     const files = {
       folder: join(session.folder, 'code'),
-      siteFiles: filesOf(options),
+      applicationFiles: filesOf(options),
       isDirty: options.dirty === true,
     }
-    const source = sendsCode ? await collectSource(site, files) : undefined
+    const source = sendsCode ? await collectSource(application, files) : undefined
     for (const note of source?.notes ?? []) terminal.say(note)
     terminal.progress('asking the hosts')
-    const hosts = await SiteHosts.find(session, skipped, work)
+    const hosts = await ApplicationHosts.find(session, skipped, work)
     const targetOf = () => {
       if (source !== undefined) return hosts.targetOf(source)
       return options.remove
@@ -108,7 +108,7 @@ export async function deploy(options: DeployOptions): Promise<void> {
     if (options.dryRun) return printPlan(hosts, targetOf(), work)
     if (sendsCode) await hosts.setUp()
     else if (inForceOn(hosts.members) === undefined)
-      throw new UsageError(`${site.name} is not on these hosts`)
+      throw new UsageError(`${application.name} is not on these hosts`)
     for (const note of hosts.notes()) terminal.say(`note: ${note}`)
     const mayRestart = (name: string) =>
       options.remove === true || options.restart?.includes(name) === true
@@ -145,8 +145,8 @@ function paceOf({ watchFor, atOnce }: DeployOptions) {
   }
 }
 
-function skippedOf(site: Site, { skip = [] }: DeployOptions): string[] {
-  const all = site.hosts.map(({ destination }) => destination)
+function skippedOf(application: ApplicationSpec, { skip = [] }: DeployOptions): string[] {
+  const all = application.hosts.map(({ destination }) => destination)
   return skip.map(name => {
     const found = findHost(all, name)
     if (found === undefined) throw new UsageError(`--skip: ${name} is none of ${all.join(', ')}`)
@@ -155,28 +155,34 @@ function skippedOf(site: Site, { skip = [] }: DeployOptions): string[] {
 }
 
 /** A rollback can restore a secret that has leaked. A rollback is urgent, so a failure here is only a warning. */
-async function warnOfOldVariables(hosts: SiteHosts, { id }: Target, work: HostWork): Promise<void> {
-  const { site, terminal, signal } = work
+async function warnOfOldVariables(
+  hosts: ApplicationHosts,
+  { id }: Target,
+  work: HostWork,
+): Promise<void> {
+  const { application, terminal, signal } = work
   const changed = await onEach(hosts.members, async ({ connection, agent, label }) => {
-    const earlier = await connection.stage(site.name, 'read', { id }, { signal }).catch(failure => {
-      terminal.say(`warning: cannot tell which variables go back: ${messageOf(failure)}`, label)
-      return undefined
-    })
+    const earlier = await connection
+      .stage(application.name, 'read', { id }, { signal })
+      .catch(failure => {
+        terminal.say(`warning: cannot tell which variables go back: ${messageOf(failure)}`, label)
+        return undefined
+      })
     return earlier && agent.release ? changedVariables(agent.release, earlier) : []
   })
   const names = [...new Set(changed.flat())].join(', ')
   if (names !== '') terminal.say(`warning: these variables go back to their earlier values: ${names}`)
 }
 
-function printPlan(hosts: SiteHosts, target: Target, { site, terminal }: HostWork): void {
+function printPlan(hosts: ApplicationHosts, target: Target, { application, terminal }: HostWork): void {
   for (const host of hosts.found) {
     const isBalancer = hosts.isBalancer(host)
     const member = hosts.members.find(({ destination }) => destination === host.destination)
     const packages = [
       ...(needsMuster(host) ? [`Muster ${VERSION}`] : []),
-      ...missingPackages(host, isBalancer, site),
+      ...missingPackages(host, isBalancer, application),
     ]
-    const services = site.services
+    const services = application.services
       .filter(service => service.hosts.includes(host.destination))
       .map(({ name }) => name)
     const release = member && target.releaseOf?.(member)
@@ -210,37 +216,43 @@ async function finish(
   options: DeployOptions,
   work: HostWork,
 ): Promise<void> {
-  const { site, terminal } = work
+  const { application, terminal } = work
   const former = inForceOn(before)
   const nameOf = (id: string, commit?: string) =>
     shell`release ${id}` + (commit === undefined ? '' : ` (commit ${commit})`)
   const release = nameOf(target.id, target.commit)
   const sentences: Record<Ending['outcome'], string> = {
     unchanged: options.remove
-      ? `${site.name} is removed already`
-      : `nothing to do: ${site.name} runs ${nameOf(target.id, former?.commit)}`,
+      ? `${application.name} is removed already`
+      : `nothing to do: ${application.name} runs ${nameOf(target.id, former?.commit)}`,
     complete: options.remove
-      ? `${site.name} is removed. Its data and its volumes are still on the hosts`
-      : `${site.name} runs ${release}`,
-    incomplete: `${site.name} runs ${release}, but not on all hosts. To see them: muster status${fileOptionOf(site)}`,
-    failed: `${site.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}`,
-    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOptionOf(site)}`,
+      ? `${application.name} is removed. Its data and its volumes are still on the hosts`
+      : `${application.name} runs ${release}`,
+    incomplete: `${application.name} runs ${release}, but not on all hosts. To see them: muster status${fileOptionOf(application)}`,
+    failed: `${application.name} ${former === undefined ? 'does not run' : `runs ${nameOf(former.running, former.commit)}, as before`}`,
+    unknown: `the end of this deploy is not known. The hosts agree on one release by themselves, within a minute. To see it: muster status${fileOptionOf(application)}`,
   }
   if (outcome !== 'unchanged' && outcome !== 'unknown')
-    await onEach(before, ({ connection }) => connection.stage(site.name, 'prune', {})).catch(failure =>
-      terminal.say(`warning: old releases were not deleted: ${messageOf(failure)}`),
+    await onEach(before, ({ connection }) => connection.stage(application.name, 'prune', {})).catch(
+      failure => terminal.say(`warning: old releases were not deleted: ${messageOf(failure)}`),
     )
   terminal.say(sentences[outcome])
   if (outcome !== 'complete' && outcome !== 'unchanged') process.exitCode = EXIT.failed
   const runs = outcome !== 'failed' && outcome !== 'unknown' && options.remove !== true
   const addresses = runs ? await checkAddresses(target, outcome === 'unchanged', before, work) : []
   if (formatOf(options) === 'json')
-    printJson({ application: site.name, outcome, release: target.id, commit: target.commit, addresses })
+    printJson({
+      application: application.name,
+      outcome,
+      release: target.id,
+      commit: target.commit,
+      addresses,
+    })
   else for (const address of addresses) print(address)
 }
 
 /**
- * Returns the site's addresses, when their certificates are there. If the domains are new, or if nothing
+ * Returns the application's addresses, when their certificates are there. If the domains are new, or if nothing
  * else was to do, it also requests each from this computer. A problem with that sets the exit status.
  */
 async function checkAddresses(
@@ -249,7 +261,7 @@ async function checkAddresses(
   before: readonly Member[],
   work: HostWork,
 ): Promise<string[]> {
-  const { site, terminal, signal } = work
+  const { application, terminal, signal } = work
   const balancer = before.find(({ agent }) => agent.isBalancer)
   if (balancer === undefined) return []
   const { release, httpPort = 80, httpsPort = 443 } = balancer.agent
@@ -265,7 +277,7 @@ async function checkAddresses(
   const onLine = (line: string) => terminal.say(line, balancer.label)
   const certificates = addresses.some(address => address.startsWith('https:'))
     ? await balancer.connection
-        .stage(site.name, 'certificates', {}, { signal, onLine })
+        .stage(application.name, 'certificates', {}, { signal, onLine })
         .catch(failure => onLine(messageOf(failure)))
     : undefined
   if (!isRepeat && isDeepStrictEqual(domains, domainsIn(release))) return addresses
@@ -286,7 +298,7 @@ async function checkAddresses(
     )
     if (problem === undefined) continue
     terminal.say(
-      `but ${address} does not work from here: ${problem}. ${advice}. To check again: muster deploy${fileOptionOf(site)}`,
+      `but ${address} does not work from here: ${problem}. ${advice}. To check again: muster deploy${fileOptionOf(application)}`,
     )
     process.exitCode = EXIT.failed
   }
@@ -304,15 +316,15 @@ async function proposeFile(): Promise<void> {
   const example = starterFile(['root@203.0.113.10'], 'shop.example.org')
   if (example === undefined)
     throw new UsageError(
-      `there is no ${SITE_FILE} here, and no Dockerfile, Procfile or package.json that tells how to start. docs/guides/deploying.md has examples`,
+      `there is no ${APPLICATION_FILE} here, and no Dockerfile, Procfile or package.json that tells how to start. docs/guides/deploying.md has examples`,
     )
   if (!process.stdin.isTTY) {
     print(example.text)
     throw new UsageError(
-      `there is no ${SITE_FILE} here. The text above is one for your ${example.from}; put your hosts and your domain into it`,
+      `there is no ${APPLICATION_FILE} here. The text above is one for your ${example.from}; put your hosts and your domain into it`,
     )
   }
-  printMessage(`There is no ${SITE_FILE} here. I can write one from ${example.from}.`)
+  printMessage(`There is no ${APPLICATION_FILE} here. I can write one from ${example.from}.`)
   const lines = createInterface({ input: process.stdin, output: process.stderr })
   const hosts = (await lines.question('The hosts, as for ssh (root@203.0.113.10 root@203.0.113.11): '))
     .split(/[\s,]+/)
@@ -322,8 +334,8 @@ async function proposeFile(): Promise<void> {
   lines.close()
   if (hosts.length === 0) throw new UsageError('without a host, nothing was written')
   const { text } = starterFile(hosts, domain.trim() || '*') ?? example
-  writeFileSync(SITE_FILE, text, { flag: 'wx' })
+  writeFileSync(APPLICATION_FILE, text, { flag: 'wx' })
   printMessage(
-    `\n${text}\nWrote ${SITE_FILE}. Check it, add the variables under env, and then run: muster deploy`,
+    `\n${text}\nWrote ${APPLICATION_FILE}. Check it, add the variables under env, and then run: muster deploy`,
   )
 }

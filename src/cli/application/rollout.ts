@@ -9,7 +9,7 @@ import { preDeployLines } from '../output/deploy-text.ts'
 import { UsageError } from '../output/usage-error.ts'
 import { fileOptionOf } from './files.ts'
 import { type HostWork, onEach } from './hosts.ts'
-import type { Member, SiteHosts, Target } from './site-hosts.ts'
+import type { Member, ApplicationHosts, Target } from './application-hosts.ts'
 
 export interface RolloutOptions {
   readonly atOnce: number | undefined
@@ -32,12 +32,12 @@ export type Outcome = 'unchanged' | 'complete' | 'incomplete' | 'failed' | 'unkn
 
 /** Makes all hosts run a release. @throws if it cannot be brought or offered. Then nothing that runs has changed */
 export async function rollOut(
-  hosts: SiteHosts,
+  hosts: ApplicationHosts,
   target: Target,
   options: RolloutOptions,
   work: HostWork,
 ): Promise<Outcome> {
-  const { site, terminal, signal } = work
+  const { application, terminal, signal } = work
   const { members } = hosts
   const inForce = inForceOn(members)
   const isInForce = inForce?.release === target.id
@@ -49,7 +49,7 @@ export async function rollOut(
   const stored = await onEach(lacking, async host => {
     await target.bring?.(host)
     const request = { id: target.id, release: target.releaseOf?.(host), keepsDatabases }
-    return await host.connection.stage(site.name, 'store', request, {
+    return await host.connection.stage(application.name, 'store', request, {
       signal,
       onLine: line => terminal.progress(line, host.label),
     })
@@ -60,7 +60,7 @@ export async function rollOut(
   const refused = touched.filter(name => !options.mayRestart(name))
   if (refused.length > 0)
     throw new UsageError(
-      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it: muster deploy${refused.map(name => shell` --restart ${name}`).join('')}${fileOptionOf(site)}`,
+      `this release restarts or stops ${joinNames(refused)}, which has data. A failed deploy does not take that back. To allow it: muster deploy${refused.map(name => shell` --restart ${name}`).join('')}${fileOptionOf(application)}`,
     )
   // The build may have taken minutes, in which another deploy has come.
   await hosts.refresh()
@@ -68,7 +68,9 @@ export async function rollOut(
   const number = isInForce ? inForce.number : nextNumber(hosts.members)
   const offer = { release: target.id, number, commit: target.commit, user: deployer(), keepsDatabases }
   try {
-    await onEach(lacking, ({ connection }) => connection.stage(site.name, 'offer', offer, { signal }))
+    await onEach(lacking, ({ connection }) =>
+      connection.stage(application.name, 'offer', offer, { signal }),
+    )
   } catch (failure) {
     // The agents have checked the release before. So a refusal now is about its number.
     if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
@@ -108,12 +110,12 @@ function deployer(): string {
 
 /** Waits for hosts that have missed the release in force. They need no migration and no watch. */
 async function catchUp(hosts: readonly Member[], target: Target, work: HostWork): Promise<Outcome> {
-  const { site, signal, terminal } = work
+  const { application, signal, terminal } = work
   const outcomes = await onEach(hosts, async host => {
-    const names = site.services.filter(service => service.hosts.includes(host.destination))
+    const names = application.services.filter(service => service.hosts.includes(host.destination))
     const services =
-      target.bring === undefined ? [] : names.map(({ name }) => fullNameOf(site.name, name))
-    const own = await host.connection.stage(site.name, 'settle', { services }, { signal })
+      target.bring === undefined ? [] : names.map(({ name }) => fullNameOf(application.name, name))
+    const own = await host.connection.stage(application.name, 'settle', { services }, { signal })
     for (const outcome of own) terminal.say(outcomeText(outcome, work), host.label)
     return own
   })
@@ -121,12 +123,12 @@ async function catchUp(hosts: readonly Member[], target: Target, work: HostWork)
 }
 
 async function runJob(
-  hosts: SiteHosts,
+  hosts: ApplicationHosts,
   number: number,
   options: RolloutOptions,
   work: HostWork,
 ): Promise<Outcome> {
-  const { site, terminal, signal } = work
+  const { application, terminal, signal } = work
   const { members } = hosts
   const { connection } = members.find(({ agent }) => agent.isBalancer) ?? (members[0] as Member)
   const labelOf = (node: string) => members.find(({ agent }) => agent.node === node)?.label ?? node
@@ -144,7 +146,7 @@ async function runJob(
   let report: DeployReport
   let failedService: string | undefined
   try {
-    const begun = await connection.stage(site.name, 'begin', request)
+    const begun = await connection.stage(application.name, 'begin', request)
     if (begun.id !== id) {
       let hasTold = false
       const onReport = ({ user }: DeployReport) => {
@@ -152,14 +154,14 @@ async function runJob(
         hasTold = true
       }
       await connection
-        .stage(site.name, 'follow', begun, { signal, onReport })
+        .stage(application.name, 'follow', begun, { signal, onReport })
         .catch(() => signal.throwIfAborted())
       return 'overtaken'
     }
     const interrupt = () => {
       terminal.say('interrupted; the hosts go back. They do so also if you press Ctrl-C again')
       connection
-        .stage(site.name, 'interrupt', { id })
+        .stage(application.name, 'interrupt', { id })
         .catch(failure =>
           terminal.say(`the interrupt has failed, so the deploy may go on: ${messageOf(failure)}`),
         )
@@ -174,7 +176,7 @@ async function runJob(
       }
     }
     report = await connection
-      .stage(site.name, 'follow', begun, { onReport })
+      .stage(application.name, 'follow', begun, { onReport })
       .finally(() => signal.removeEventListener('abort', interrupt))
   } catch (failure) {
     if (failure === signal.reason || failure instanceof RefusedError) throw failure
@@ -195,7 +197,7 @@ async function runJob(
   const hint =
     failedService &&
     shell`. To see more: muster logs ${shortNameOf(failedService, work)} --since 10m` +
-      fileOptionOf(site)
+      fileOptionOf(application)
   terminal.say(`the deploy has failed: ${report.error?.message ?? stop}${hint ?? ''}`)
   if (report.preDeploy !== undefined)
     terminal.say(
@@ -233,7 +235,7 @@ function printEvent(
     }
     case 'not-tried':
       return terminal.say(
-        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.site)}`,
+        `warning: no replica of ${shortNameOf(event.service, work)} runs, so the new release was not tried. The next replica starts with it. If that fails, run: muster rollback${fileOptionOf(work.application)}`,
       )
     case 'going-back':
       return terminal.say('going back')
@@ -252,7 +254,7 @@ function outcomeText({ service, state, sentence, output }: RolloutOutcome, work:
   return [head, ...(state === 'done' ? [] : output.map(line => `  ${line}`))].join('\n')
 }
 
-function shortNameOf(text: string, { site }: HostWork): string {
-  const prefix = fullNameOf(site.name, '')
+function shortNameOf(text: string, { application }: HostWork): string {
+  const prefix = fullNameOf(application.name, '')
   return text.startsWith(prefix) ? text.slice(prefix.length) : text
 }
